@@ -23,6 +23,7 @@ from shoal.plugin import Item, Items, Loading, data_type
 UNROUNDED, NONSCALING, ALL_OPTIONS = 1, 8, 15
 TIGHTENING = 0.5
 """Each layer has this share of the error rate of the one before. Their sum stays below the user's rate."""
+ORDINARY_HASHES = 43
 MAX_HALVINGS = 1100
 """No double can be halved this often. That bounds the layers, and the hashes of each."""
 
@@ -129,9 +130,9 @@ class BloomFilter(filter_loops.Bloom, Filter):
     def scales(self) -> bool:
         return not self.options & NONSCALING
 
-    def work_per_item(self) -> int:
-        """The number of hashes grows with each layer, so it bounds theirs too. Many also miss the cache."""
-        return 40 * self.newest.hashes + self.newest.hashes**2 // 8
+    def is_ordinary(self) -> bool:
+        """Whether any item is quick. The number of hashes grows with each layer, so it bounds theirs too."""
+        return self.newest.hashes <= ORDINARY_HASHES
 
     def next_shape(self) -> Shape | None:
         """Return the layer that a full filter needs, or None if there can be no such layer."""

@@ -29,15 +29,17 @@ from shoal.node.modules.probabilistic.sketch import (
     TOO_MUCH_WORK,
     UINT32_MAX,
     as_info,
+    budget_for,
     position_of,
     refusal,
     require_room,
-    require_work,
     work_allowed,
     wrong_count,
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
+PER_BIT = 16
+"""Units of work."""
 ADDED, FULL = filter_loops.ADDED, filter_loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
 """What BF.INFO adds to the size of the bits."""
@@ -172,15 +174,20 @@ def _create(call: Call, key: bytes, plan: Plan) -> BloomFilter:
     return bloom
 
 
+def _work_of_adding(bloom: BloomFilter, item: bytes) -> int:
+    is_present, bits = bloom.look_up(item)
+    return PER_BIT * (bits if is_present else bits + bloom.newest.hashes)
+
+
 def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes]) -> list[Reply]:
     """Replicas get only the added items, so they add no layer that was refused here."""
     if error := lacks_memory(call, bloom.newest, len(items) * bloom.newest.hashes):
         raise error
     replies: list[Reply] = []
     added = []
-    left, work = work_allowed(call, len(items)), bloom.work_per_item()
+    left, is_ordinary = work_allowed(call, len(items)), bloom.is_ordinary()
     for item in items:
-        if (left := left - work) < 0:
+        if not is_ordinary and (left := left - _work_of_adding(bloom, item)) < 0:
             replies += [CommandError(TOO_MUCH_WORK)] * (len(items) - len(replies))
             break
         outcome = bloom.add(item)
@@ -191,8 +198,7 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
             if error := error or _grow(call, key, bloom, len(items) - len(replies)):
                 replies.append(error)
                 continue
-            outcome, work = bloom.add(item), bloom.work_per_item()
-            left -= 10 * work
+            outcome, is_ordinary = bloom.add(item), bloom.is_ordinary()
         replies.append(outcome == ADDED)
         if outcome == ADDED:
             added.append(item)
@@ -224,8 +230,13 @@ def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
     value = call.db.read(key)
     if type(value) is not BloomFilter:
         return [False] * len(items)
-    require_work(call, items, value.work_per_item())
-    return list(map(value.contains, items))
+    if value.is_ordinary():
+        return list(map(value.contains, items))
+    budget, replies = budget_for(call, len(items)), list[Reply]()
+    for is_present, bits in map(value.look_up, items):
+        budget.spend(PER_BIT * bits)
+        replies.append(is_present)
+    return replies
 
 
 def card(call: Call, key: bytes) -> Reply:

@@ -41,19 +41,22 @@ class Layer(block_loops.Block):
         one = 1
         return one << self.exponent if self.exponent else 8 * self.size - self.spare_bits
 
-    def _has(self, hashed: int, step: int, stops_early: bool) -> bool:
-        """Without `stops_early`, the processor fetches all bytes at once, if the loop is this short."""
+    def _probe(self, hashed: int, step: int, stops_early: bool) -> int:
+        """Return the number of bits read, negated if the item is absent.
+
+        Without `stops_early`, the processor fetches all bytes at once, if the loop is this short.
+        """
         modulus, found, pages, last = self._modulus(), 1, self._pages, self._last
-        for _ in range(self.hashes):
+        for done in range(self.hashes):
             bit = hashed % modulus
             index = bit >> 3 >> block_loops._PAGE_SHIFT
             page = pages[index] if index < len(pages) else last
             data = page
             found &= data[bit >> 3 & block_loops._IN_PAGE] >> (bit & 7)
             if stops_early and not found:
-                break
+                return -done - 1
             hashed = hashed + step & _UINT64_MAX
-        return found == 1
+        return self.hashes if found else -self.hashes
 
     def _set(self, hashed: int, step: int) -> None:
         modulus = self._modulus()
@@ -67,7 +70,7 @@ class Layer(block_loops.Block):
 
 
 def _any_has(layer: Layer | None, hashed: int, step: int) -> bool:
-    while layer is not None and not layer._has(hashed, step, True):
+    while layer is not None and layer._probe(hashed, step, True) < 0:
         layer = layer.older
     return layer is not None
 
@@ -100,10 +103,23 @@ class Bloom:
         hashed = self._hash(item)
         return _any_has(self.newest, hashed, self._step(item, hashed))
 
+    def look_up(self, item: bytes) -> tuple[bool, int]:
+        """Return whether it has the item, and how many bits were read to find out."""
+        hashed = self._hash(item)
+        step, layer, total = self._step(item, hashed), self.newest, 0
+        while True:
+            bits = layer._probe(hashed, step, True)
+            total += abs(bits)
+            if bits >= 0 or layer.older is None:
+                return bits >= 0, total
+            layer = layer.older
+
     def add(self, item: bytes) -> int:
         hashed = self._hash(item)
         step, layer = self._step(item, hashed), self.newest
-        if layer._has(hashed, step, layer.size <= _CACHED_BYTES) or _any_has(layer.older, hashed, step):
+        if layer._probe(hashed, step, layer.size <= _CACHED_BYTES) >= 0 or _any_has(
+            layer.older, hashed, step
+        ):
             return _PRESENT
         if layer.count >= layer.capacity:
             return _FULL

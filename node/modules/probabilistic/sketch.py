@@ -33,7 +33,7 @@ MAX_REPLAYED_BYTES = 256 << 30
 SMALL_BYTES = 1 << 20
 """Like any other write, a value of this size may take a node beyond `maxmemory`."""
 PAGES_PER_PIECE = 32
-FREE_WORK, ORDINARY_WORK = 400_000_000, 2000
+FREE_WORK, ORDINARY_WORK = 1_500_000_000, 2000
 """What a command may take, and each of its items besides. A unit is about a nanosecond in a compiled loop.
 
 An item takes more only in a value of an extreme shape, such as thousands of rows or layers.

@@ -13,7 +13,7 @@ Labels: TypeAlias = tuple[tuple[bytes, bytes], ...]
 """Names with their values, in the order given. A name may repeat."""
 
 _BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
-FREE_LABELS, FREE_FILTERS = 2_000_000, 64
+FREE_LABELS, FREE_FILTERS = 15_000_000, 64
 """A query may test so many labels, and all labels of its candidates so many times."""
 _TOO_MANY_FILTERS = "ERR TSDB: too many filters for so many series"
 _MAX_CACHED_BYTES = 256
@@ -111,16 +111,18 @@ class LabelIndex(KeyIndex):
         matchers = [(self._sets_of(each), each) for each in filters if each.is_matcher]
         sets, narrowest = min(matchers, key=lambda matcher: sum(map(len, matcher[0])))
         keys: Collection[bytes] = sets[0] if len(sets) == 1 else set().union(*sets)
-        if len(filters) > FREE_FILTERS:
-            labels = sum(len(self._labels[key]) + 1 for key in keys)
-            Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS).spend((len(filters) - FREE_FILTERS) * labels)
-        for each in filters:
+        budget = Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS)
+        for done, each in enumerate(filters):
             if each is narrowest:
                 continue
             if each.values is not None and len(each.values) == 1:
+                if done >= FREE_FILTERS:
+                    budget.spend(len(keys))
                 (having,) = self._sets_of(each) or [set()]
                 keys = list((filter if each.is_wanted else filterfalse)(having.__contains__, keys))
             else:
+                if done >= FREE_FILTERS:
+                    budget.spend(len(keys) + sum(map(len, map(self._labels.__getitem__, keys))))
                 keys = [key for key in keys if each.allows(self._labels[key])]
         return sorted(keys)
 

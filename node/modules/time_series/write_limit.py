@@ -17,12 +17,12 @@ from shoal.node.modules.time_series.series import Series
 from shoal.node.modules.time_series.timeline import Reader
 from shoal.plugin import Budget, Call
 
-FREE_WORK = 25_000_000
+FREE_WORK = 50_000_000
 FREE_SAMPLES = 8
 """So many are always accepted, as they would be one by one."""
 ORDINARY_REWRITE = 20_000
 """More than a chunk of the default size can hold. So a backfill in the order of time is never refused."""
-ORDINARY_RULES, PER_RULE, PER_LATE_RULE = 32, 50, 1000
+ORDINARY_RULES, PER_RULE, PER_CLOSED_BUCKET, PER_LATE_RULE = 32, 4, 50, 1000
 SAMPLES_PER_BYTE = 4
 TOO_MUCH_WORK = "ERR TSDB: too many samples at once for such chunks or rules, send fewer"
 TOO_MANY_RULES = "ERR TSDB: too many rules would have to recompute their buckets"
@@ -49,9 +49,17 @@ def check_samples(
     budget = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK)
     for key, series in found.items():
         if len(times := times_of[key]) > 1:
-            budget.spend(max(len(series.rules) - ORDINARY_RULES, 0) * PER_RULE * (len(times) - 1))
+            if len(series.rules) > ORDINARY_RULES:
+                budget.spend(_work_of_rules(series, len(times) - 1, max(times) - min(times)))
             for work in islice(_late_work(series, times, has_runs), 1, None):
                 budget.spend(max(work - ORDINARY_REWRITE, 0))
+
+
+def _work_of_rules(series: Series, samples: int, span: int) -> int:
+    buckets = islice(series.rules.values(), ORDINARY_RULES, None)
+    return sum(
+        PER_RULE * samples + PER_CLOSED_BUCKET * min(samples, span // each.duration) for each in buckets
+    )
 
 
 def _late_work(series: Series, times: list[int], has_runs: bool) -> Iterator[int]:

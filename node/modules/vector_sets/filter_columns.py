@@ -111,9 +111,9 @@ Operation: TypeAlias = Callable[[Column, Column, Budget], Array]
 
 
 def _rows(left: Column, right: Column, budget: Budget, per_unit: int = 1) -> int:
-    """Spend the work of comparing the values, and return their number."""
+    """Spend the work of comparing the values, which ends with the shorter one, and return their number."""
     rows = max(len(left), len(right))
-    budget.spend(rows // per_unit, rows * (left.mean_bytes + right.mean_bytes))
+    budget.spend(rows // per_unit, rows * min(left.mean_bytes, right.mean_bytes))
     return rows
 
 
@@ -135,6 +135,7 @@ def are_equal(left: Column, right: Column, budget: Budget) -> Array:
 
 def are_in(left: Column, right: Column, budget: Budget) -> Array:
     rows = _rows(left, right, budget)
+    budget.spend(0, rows * right.mean_bytes)
     return np.array([
         whole.has(part, number) if type(whole) is Choices
         else type(part) is bytes and type(whole) is bytes and part in whole

@@ -286,6 +286,15 @@ def test_a_replica_gets_only_the_items_before_the_limit_on_work(monkeypatch, cre
     assert replica("DEBUG", "DIGEST") == primary("DEBUG", "DIGEST")
 
 
+def test_a_bloom_filter_pays_for_the_bits_that_it_reads(monkeypatch):
+    monkeypatch.setattr(sketch, "FREE_WORK", 100_000)
+    server = Ours()
+    ask(server, "BF.RESERVE", "a", 1e-300, 2)
+    assert ask(server, "BF.MADD", "a", *"xyz") == [1] * 3
+    assert ask(server, "BF.MEXISTS", "a", *"xyz", *range(100)) == [1] * 3 + [0] * 100
+    assert "too many items" in str(ask(server, "BF.MEXISTS", "a", *"x" * 100))
+
+
 def test_a_sketch_of_an_extreme_depth_refuses_many_items_before_any_change():
     server = Ours()
     ask(server, "CMS.INITBYDIM", "a", 1, 1_000_000)

@@ -230,6 +230,27 @@ def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
     assert len(ask(server, "TS.RANGE", "a", 0, 99)) == (0 if is_refused else 9)
 
 
+@pytest.mark.parametrize(("duration", "is_refused"), [(1000, False), (1, True)])
+def test_many_rules_pay_for_the_buckets_that_close(monkeypatch, duration, is_refused):
+    monkeypatch.setattr(write_limit, "FREE_WORK", 1000)
+    server = Ours()
+    ask(server, "TS.CREATE", "a")
+    for key in range(write_limit.ORDINARY_RULES + 1):
+        ask(server, "TS.CREATE", key)
+        ask(server, "TS.CREATERULE", "a", key, "AGGREGATION", "sum", duration)
+    reply = ask(server, "TS.MADD", *(word for time in range(100) for word in ("a", time, 1)))
+    assert ("too many samples" in str(reply)) == is_refused
+
+
+def test_filters_pay_only_for_the_series_that_are_left(monkeypatch):
+    monkeypatch.setattr("shoal.node.modules.time_series.labels.FREE_LABELS", 100)
+    server, others = Ours(), [f"b!={number}" for number in range(100)]
+    for key in range(20):
+        ask(server, "TS.CREATE", key, "LABELS", "a", 1, "c", min(key, 1))
+    assert ask(server, "TS.QUERYINDEX", "a=1", "c!=1", *others) == [b"0"]
+    assert "too many filters" in str(ask(server, "TS.QUERYINDEX", "a=1", *others))
+
+
 def test_a_backfill_beside_a_daily_rule_is_far_below_the_limit(monkeypatch):
     monkeypatch.setattr(write_limit, "FREE_WORK", write_limit.FREE_WORK // 100)
     server = Ours()

@@ -27,9 +27,9 @@ cdef class Layer(Block):
 
     @cython.locals(
         modulus=uint64_t, bit=uint64_t, found=int, pages=list, last=bytearray, index=Py_ssize_t,
-        page=bytearray, data=Input, _=int,
+        page=bytearray, data=Input, done=int,
     )
-    cdef bint _has(self, uint64_t hashed, uint64_t step, bint stops_early) except -1
+    cdef int _probe(self, uint64_t hashed, uint64_t step, bint stops_early) except? 0
 
     @cython.locals(modulus=uint64_t, bit=uint64_t, page=bytearray, data=Output, _=int)
     cdef int _set(self, uint64_t hashed, uint64_t step) except -1
@@ -47,6 +47,9 @@ cdef class Bloom:
 
     @cython.locals(hashed=uint64_t)
     cpdef bint contains(self, bytes item) except -1
+
+    @cython.locals(hashed=uint64_t, step=uint64_t, layer=Layer, total=int64_t, bits=int)
+    cpdef tuple look_up(self, bytes item)
 
     @cython.locals(hashed=uint64_t, step=uint64_t, layer=Layer)
     cpdef int add(self, bytes item) except -1
