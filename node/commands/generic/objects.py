@@ -15,6 +15,7 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_key
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
 from shoal.node.dataset.eviction.last_access import frequency, idle_seconds, set_frequency, set_idle_seconds
 from shoal.node.dataset.observers import Change
+from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
@@ -28,6 +29,8 @@ NO_LRU = (
     "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between"
     " policies at runtime LRU and LFU data will take some time to adjust."
 )
+NO_ROOM = "OOM the value would not fit within 'maxmemory'"
+FREE_EXPANSION_BYTES = 1 << 20
 SECOND_WORD = (key_at(2, KeyUse.RO),)
 NONDETERMINISTIC = ("nondeterministic_output",)
 
@@ -173,6 +176,15 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) ->
     return _restore(call, key, ttl, payload, args, None)
 
 
+def require_room(call: Call, values: dict[bytes, Value], sent_bytes: int) -> None:
+    """A write may pass `maxmemory` by about its own size. But a payload can be far smaller than its value."""
+    size, allowed = sum(map(value_bytes, values.values())), sent_bytes + FREE_EXPANSION_BYTES
+    if size > allowed:
+        replaced = sum(value_bytes(old) for old in map(call.db.stored, values) if old is not None)
+        if size - replaced > allowed and not call.has_room_for(size - replaced, replaced):
+            raise CommandError(NO_ROOM)
+
+
 def _prepare_restore(
     call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...]
 ) -> Preparation:
@@ -222,6 +234,7 @@ def _restore(
             db.changed(key, "del")
             call.propagate(b"DEL", key)
         return OK
+    require_room(call, {key: value}, len(payload))
     place(db, key, value, expiry)
     if options.idle_seconds is not None:
         set_idle_seconds(db, key, options.idle_seconds)

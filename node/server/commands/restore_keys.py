@@ -6,6 +6,7 @@ from functools import partial
 
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.call import Preparation
+from shoal.node.commands.generic.objects import require_room
 from shoal.node.commands.registry import COMMANDS, command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
@@ -83,6 +84,7 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
     arrivals = session.server.imported_keys
     if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):
         raise CommandError(BUSY_KEY)
+    require_room(session, values, sum(map(len, args)))
     for key in existing:
         database.delete(key)
     for key, value in values.items():

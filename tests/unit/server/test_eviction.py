@@ -9,6 +9,8 @@ import pytest
 from shoal.node.dataset.eviction.last_access import frequency
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.structures.lfu import NEW, LfuSettings
+from shoal.node.persistence.dump_payload import seal
+from shoal.node.persistence.rdb_primitives import compressed_head
 from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
@@ -377,3 +379,18 @@ def counter_after(rules: LfuSettings, hits: int, idle_minutes: int = 0) -> int |
         keyspace.databases[0].set(b"k", b"v")
     keyspace.steady_ms += idle_minutes * MINUTE_MS
     return frequency(keyspace.databases[0], b"k")
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+@pytest.mark.parametrize("head", [b"\x00", b"\x02\x01"], ids=["string", "set"])
+def test_a_small_payload_must_not_expand_beyond_the_limit(
+    world: World, client: Client, policy: str, head: bytes
+) -> None:
+    packed = b"\x00x" + b"\xe0\xff\x00" * 8000
+    payload = seal(head + compressed_head(len(packed), 1 + 264 * 8000) + packed)
+    client("SET", "a", "old")
+    limit(world, policy, 1_000_000)
+    assert client("RESTORE", "a", 0, payload, "REPLACE").startswith("OOM")
+    assert client("GET", "a") == "old"
+    limit(world, policy, 3_000_000)
+    assert [client("RESTORE", "a", 0, payload, "REPLACE") for _ in range(2)] == ["OK", "OK"]
