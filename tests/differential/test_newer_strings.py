@@ -33,9 +33,12 @@ SET_OPTION = one_of(
 MSETEX_OPTION = one_of(
     any_case("NX", "XX", "KEEPTTL"), concat("PXAT", FUTURE_MS), pick("GET", "EX", "PX 0", *ODD_NUMBERS)
 )
-VALKEY_COMMANDS: list[Part] = [
+MSETEX_COMMANDS: list[Part] = [
     concat("MSETEX", 1, KEYS, FEW_TEXTS, several(MSETEX_OPTION, 2)),
     concat("MSETEX", 2, KEYS, FEW_TEXTS, KEYS, FEW_TEXTS, several(MSETEX_OPTION, 2)),
+]
+VALKEY_COMMANDS: list[Part] = [
+    *MSETEX_COMMANDS,
     concat("SET", KEYS, FEW_TEXTS),
     concat("SET", KEYS, FEW_TEXTS, several(SET_OPTION)),
     concat("DELIFEQ", KEYS, FEW_TEXTS),

@@ -6,7 +6,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.options import UNITS, expiration_args, parse_string_options
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg, one_of, token
-from shoal.node.commands.string.get_set import VALUE, set_until
+from shoal.node.commands.string.get_set import VALUE
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import CommandError, Reply
 
@@ -47,7 +47,10 @@ def msetex(call: Call, numkeys: bytes, *args: bytes) -> Reply:
         return 0
     if expiry is not None:
         for key, value in zip(keys, values, strict=True):
-            set_until(call, key, value, expiry)
+            db.set_until(key, value, expiry)
+            db.announce(key, "expire")  # first, as in Redis. Valkey has the order of SET.
+            db.changed(key, "set")
+            call.propagate(b"SET", key, value, b"PXAT", b"%d" % expiry)
     elif request.expiration == b"KEEPTTL":
         for key, value in zip(keys, values, strict=True):
             db.set(key, value, keep_expiry=True)

@@ -21,7 +21,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import CommandEntry
-from shoal.node.server.state.transaction import Transaction
+from shoal.node.server.state.transaction import EXEC_ARITY, OPERANDS, Transaction, condition_keys
 
 _ALWAYS = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.FAST | Flag.ALLOW_BUSY
 
@@ -60,8 +60,6 @@ def discard(session: ServerSession) -> Reply:
     return OK
 
 
-_OPERANDS = {b"IFEQ": 2, b"IFNE": 2, b"NX": 1, b"XX": 1}
-"""How many arguments follow each condition of EXEC. The first is a key."""
 _CONDITIONS = (
     block("ifeq", key_arg(), Arg("value"), token="IFEQ"),
     block("ifne", key_arg(), Arg("value"), token="IFNE"),
@@ -71,27 +69,14 @@ _CONDITIONS = (
 _DISCARDED = b"EXECABORT Transaction discarded because of: "
 
 
-def _condition_keys(argv: Sequence[bytes]) -> list[int]:
-    """The positions of the keys in a full EXEC line; none if any condition is malformed."""
-    found: list[int] = []
-    position = 1
-    while position < len(argv):
-        operands = _OPERANDS.get(argv[position].upper())
-        if operands is None or position + operands >= len(argv):
-            return []
-        found.append(position + 1)
-        position += 1 + operands
-    return found
-
-
 def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
     """The syntax is checked first: ACL saw no keys in a malformed line, so it must not read any."""
-    positions = _condition_keys(argv)
+    positions = condition_keys(argv)
     if not positions:
         raise CommandError(_DISCARDED + b"invalid check condition syntax")
     for position in positions:
         keyword = argv[position - 1].upper()
-        condition = Condition(keyword, *argv[position + 1 : position + _OPERANDS[keyword]])
+        condition = Condition(keyword, *argv[position + 1 : position + OPERANDS[keyword]])
         try:
             if not condition.holds(session.db.peek(argv[position])):
                 return False
@@ -109,7 +94,7 @@ def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
     complexity="The total cost of the queued commands.",
     acl={"slow"},
     summary="Runs the queued commands atomically, unless a watched key changed or a condition fails.",
-    keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED, search=_condition_keys),),
+    keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED, search=condition_keys),),
     arguments=(
         Arg("condition", "oneof", optional=True, multiple=True, since="9.2.0", arguments=_CONDITIONS),
     ),
@@ -118,6 +103,9 @@ def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
 def execute(session: ServerSession, *conditions: bytes) -> Reply:
     transaction = session.transaction
     if transaction is None:
+        if conditions and not condition_keys((b"EXEC", *conditions)):
+            session.unwatch()
+            raise CommandError(EXEC_ARITY)
         raise CommandError("ERR EXEC without MULTI")
     if transaction.broken:
         session.end_transaction()

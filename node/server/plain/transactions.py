@@ -20,7 +20,7 @@ from shoal.node.server.plain.link import Link, renamed
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
-from shoal.node.server.state.transaction import Transaction, keys_of
+from shoal.node.server.state.transaction import EXEC_ARITY, Transaction, condition_keys, keys_of
 
 _OK = b"+OK\r\n"
 _DISCARDED = b"-EXECABORT Transaction discarded because of"
@@ -59,6 +59,10 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     session = client.session
     transaction, has_changed = session.transaction, session.watched_changed
     if transaction is None:
+        if len(argv) > 1 and not condition_keys(argv):
+            session.unwatch()
+            unwatch(client)
+            raise CommandError(EXEC_ARITY)
         raise CommandError("ERR EXEC without MULTI")
     session.end_transaction()
     null = encode(NULL_ARRAY, session.resp)

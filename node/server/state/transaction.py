@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import field
 
 from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.state.command_entry import CommandEntry
 
+EXEC_ARITY = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"
+OPERANDS = {b"IFEQ": 2, b"IFNE": 2, b"NX": 1, b"XX": 1}
+"""How many arguments follow each condition of EXEC. The first is a key."""
 BYTES_PER_ARGUMENT = 64
 """The approximate overhead of storing one argument of a queued command."""
 
@@ -45,3 +49,16 @@ def keys_of(transaction: Transaction | None, entry: CommandEntry, argv: Argument
             for position in queued_entry.spec.routed_positions(queued)
         ] + keys
     return keys
+
+
+def condition_keys(argv: Sequence[bytes]) -> list[int]:
+    """The positions of the keys in a full EXEC line; none if any condition is malformed."""
+    found: list[int] = []
+    position = 1
+    while position < len(argv):
+        operands = OPERANDS.get(argv[position].upper())
+        if operands is None or position + operands >= len(argv):
+            return []
+        found.append(position + 1)
+        position += 1 + operands
+    return found

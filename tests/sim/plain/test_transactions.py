@@ -95,3 +95,11 @@ def test_exec_fails_if_the_watched_slot_has_a_new_owner(cluster, event):
     assert outcome(client, f"INCR {A}") is None
     client("WATCH", A)
     assert outcome(client, f"INCR {A}") == [1]
+
+
+def test_a_malformed_exec_without_multi_aborts_and_ends_the_watch():
+    client = PlainCluster().plain()
+    client("WATCH", "a")
+    client("SET", "a", 1)
+    assert client("EXEC", "x").startswith("EXECABORT Transaction discarded because of: wrong number")
+    assert [client("MULTI"), client("GET", "a"), client("EXEC")] == ["OK", "QUEUED", ["1"]]

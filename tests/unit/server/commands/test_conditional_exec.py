@@ -111,3 +111,10 @@ def test_a_replica_redirects_a_condition_even_if_it_could_run_the_transaction():
     client("MULTI")
     assert client("SPUBLISH", KEY, "message") == "QUEUED"
     assert str(client("EXEC", "XX", KEY)).startswith("MOVED")
+
+
+def test_a_malformed_exec_without_multi_aborts_and_ends_the_watch(client: Client) -> None:
+    client("WATCH", "a")
+    client("SET", "a", 1)
+    assert client("EXEC", "x").startswith("EXECABORT Transaction discarded because of: wrong number")
+    assert [client("MULTI"), client("GET", "a"), client("EXEC")] == ["OK", "QUEUED", ["1"]]
