@@ -188,7 +188,7 @@ def test_the_deepest_document_works_with_every_recursive_command():
         (("JSON.ARRAPPEND", "k", "$.a", "[" * 127 + "]" * 127), "ERR recursion limit exceeded"),
         (("JSON.SET", "k", "$.a[*]", '"' + "x" * 600_000 + '"'), "larger than 512 MB"),
         (("JSON.GET", "k", "INDENT", " " * 600_000), "larger than 512 MB"),
-        (("JSON.GET", "k", "$[" + ",".join(["'a'"] * 16_000) + "][*]"), "too often"),
+        (("JSON.GET", "k", *("$[" + ",".join(["'a'"] * (16_000 - n)) + "]" for n in range(5))), "too often"),
         (("JSON.GET", "k", "$" + ".a" * 40_000), "longer than 64 KB"),
         (("JSON.GET", "k", "$" + "[?@" * 40 + "]" * 40), "32 nested filters"),
         (("JSON.SET", "k", "$", '{"n":1} 2'), "trailing characters at line 1 column 9"),
