@@ -38,8 +38,8 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
-PER_BIT = 16
-"""Units of work."""
+PER_BIT, PER_UNCACHED_BIT, CACHED_BYTES = 16, 48, 4 << 20
+"""Units of work. A larger layer does not stay in the processor's caches."""
 ADDED, FULL = filter_loops.ADDED, filter_loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
 """What BF.INFO adds to the size of the bits."""
@@ -174,9 +174,13 @@ def _create(call: Call, key: bytes, plan: Plan) -> BloomFilter:
     return bloom
 
 
+def _work_per_bit(bloom: BloomFilter) -> int:
+    return PER_BIT if bloom.newest.size <= CACHED_BYTES else PER_UNCACHED_BIT
+
+
 def _work_of_adding(bloom: BloomFilter, item: bytes) -> int:
     is_present, bits = bloom.look_up(item)
-    return PER_BIT * (bits if is_present else bits + bloom.newest.hashes)
+    return _work_per_bit(bloom) * (bits if is_present else bits + bloom.newest.hashes)
 
 
 def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes]) -> list[Reply]:
@@ -234,7 +238,7 @@ def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
         return list(map(value.contains, items))
     budget, replies = budget_for(call, len(items)), list[Reply]()
     for is_present, bits in map(value.look_up, items):
-        budget.spend(PER_BIT * bits)
+        budget.spend(_work_per_bit(value) * bits)
         replies.append(is_present)
     return replies
 
