@@ -320,6 +320,28 @@ def test_a_scripts_own_invalidation_follows_its_reply_although_python_has_run_a_
     assert client.received() == [7, ["invalidate", ["a"]]]
 
 
+@pytest.mark.parametrize("count", [126, 127, 1000, 4000])
+def test_a_script_calls_a_command_with_many_arguments(count):
+    client = World().client()
+    source = f"local t = {{}} for n = 1, {count} do t[n] = n end return redis.call('RPUSH', 'l', unpack(t))"
+    assert run(client, f"EVALSHA {client('SCRIPT', 'LOAD', source)} 0") == ([count], [])
+    assert client("LRANGE", "l", 0, -1) == [str(n + 1) for n in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("letters", "pattern", "in_python"),
+    [("KEA", "*", []), ("KEAS", "__key*", []), ("Sg", "*", []), ("Sh", "__subkey*", ["HSET"])],
+)
+def test_a_write_to_a_hash_unless_its_fields_are_published(letters, pattern, in_python):
+    world = World()
+    listener, writer = world.client(), world.client()
+    writer("CONFIG", "SET", "notify-keyspace-events", letters)
+    listener("PSUBSCRIBE", pattern)
+    assert run(writer, "HSET h a 1; HGET h a; SET s 1")[1] == in_python
+    run(listener, "PUNSUBSCRIBE")
+    assert run(writer, "HSET h a 1")[1] == []
+
+
 def test_a_command_with_thousands_of_keys():
     keys = " ".join(f"k{number}" for number in range(4000))
     assert run(World().client(), f"MSET {keys}; DEL {keys}") == (["OK", 2000], [])
