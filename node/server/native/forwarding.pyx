@@ -83,14 +83,15 @@ cdef class Forwarder:
                 return False
             share[0] = ahead
             return True
-        cdef bint has_keys = slot != ANY_SLOT
-        if not has_keys:  # it must neither overtake a command nor be overtaken
-            slot = REFUSED if client.requests and client.only_slot < 0 else self._routes.nearest_slot
+        cdef int only_slot = -1
+        if slot == ANY_SLOT and not self._command.has_keys:
+            slot = only_slot = self._routes.nearest_slot
+        if only_slot != client.only_slot and client.requests:
+            return False
         if (link := self._link(client, slot)) is None or not self._has_script(link, way):
             return False
         _send(client, link, slot, self._command.is_write, share, &ahead)
-        if not has_keys:
-            client.only_slot = slot
+        client.only_slot = only_slot
         return True
 
     cdef bint _forward_transaction(
@@ -102,7 +103,7 @@ cdef class Forwarder:
         cdef bint may_write = False
         cdef Way way
         link = None
-        if client.watch is not None:
+        if client.watch is not None or client.only_slot >= 0:
             return False
         while (way := self._read(&ahead)) != END:
             if way == BY_PYTHON or way == BEGIN:
@@ -200,9 +201,7 @@ cdef class Forwarder:
         return client.home_slot if client.home_slot >= 0 else entry.slot(argv)
 
     cdef object _link(self, pipelines.ClientPipeline client, int slot):
-        if not 0 <= slot < ANY_SLOT or client.only_slot not in (-1, slot):
-            return None
-        return client.links.get(self._owners[slot])
+        return client.links.get(self._owners[slot]) if 0 <= slot < ANY_SLOT else None
 
     cdef bint _has_script(self, link, Way way) except -1:
         """Whether `KnownScripts` has nothing to do but to note the use."""

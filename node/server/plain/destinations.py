@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.commands.spec import Flag, RunsOn
 from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
 
 _QUICK_GROUPS = frozenset({"generic", "scripting", "pubsub"})
-_ALLOW_BUSY, _LOADING = int(Flag.ALLOW_BUSY), int(Flag.LOADING)
+_ALLOW_BUSY, _LOADING, _BLOCKING = int(Flag.ALLOW_BUSY), int(Flag.LOADING), int(Flag.BLOCKING)
 
 
 def refusal_of(entry: CommandEntry) -> str | None:
@@ -35,6 +37,13 @@ def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
 
 def changes_functions(entry: CommandEntry) -> bool:
     return entry.changes_data and entry.spec.group == "scripting"
+
+
+def is_blocking(entry: CommandEntry, argv: Sequence[bytes]) -> bool:
+    """Judged without parsing, as in the compiled loop."""
+    if entry.spec.name in ("XREAD", "XREADGROUP"):
+        return b"block" in (word.lower() for word in argv)
+    return bool(entry.flag_bits & _BLOCKING)
 
 
 def needs_own_link(entry: CommandEntry) -> bool:

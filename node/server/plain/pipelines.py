@@ -140,13 +140,13 @@ class ClientPipeline:
         self.written: set[object] = set()
         """The incarnations in which it has written."""
 
+        self.only_slot = -1
+        """That of its requests, if they have no keys. No other command may overlap with them."""
         # For the compiled loop
         self.links: dict[object, LinkPipeline] | None = None
         """By primary. None if the client is in a state that only Python knows."""
         self.home_slot = -1
         """That of its database, if it is a whole one."""
-        self.only_slot = -1
-        """That of its requests, if no command for another may overtake them."""
         self.waiting_links: dict[object, LinkPipeline] | None = None
         """`links` for a blocking command."""
 

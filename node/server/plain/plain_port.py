@@ -85,9 +85,9 @@ class PlainPort:
         lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
         is_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
         identity = client.new_identity()
-        if client.requests and (
-            is_alone or identity is not None or client.is_full() or client.only_slot >= 0
-        ):
+        only_slot = -1 if entry is None or is_alone else _only_slot(client, entry, argv)
+        may_join = not (is_alone or identity or client.is_full()) and only_slot == client.only_slot
+        if client.requests and not may_join:
             client.pause(argv)
             return
         if identity is not None:
@@ -100,6 +100,8 @@ class PlainPort:
             self._start(client, entry, argv)
         if is_alone:
             client.pause()
+        elif client.requests:
+            client.only_slot = only_slot
         if client.links is None and not self._checks.entry_needs_python(session):
             client.publish_state()
 
@@ -137,11 +139,9 @@ class PlainPort:
             return True
         if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_remembered_pop(entry):
             return False
-        if entry.flag_bits & Flag.BLOCKING or destinations.needs_own_link(entry):
+        if destinations.is_blocking(entry, argv) or destinations.needs_own_link(entry):
             return False
-        if entry.script_at and len(argv) > 2 and argv[2] == b"0":
-            return bool(session.db.index)
-        return entry.names_keys or (entry.spec.name == "PUBLISH" and bool(session.db.index))
+        return entry.names_keys or entry.spec.name == "PUBLISH"
 
     def _is_remembered_pop(self, entry: CommandEntry) -> bool:
         return self._context.config.at_least_once_pops and entry.spec.name in POPS
@@ -273,7 +273,7 @@ class PlainPort:
             client.receipts.pop_begins()
         is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         operation.may_block = operation.timeout is not None or is_blocking_plug_in
-        if operation.may_block or destinations.needs_own_link(entry):
+        if destinations.is_blocking(entry, argv) or destinations.needs_own_link(entry):
             operation.links = client.own
         client.start(operation)
 
@@ -316,6 +316,14 @@ class PlainPort:
                 )
         way = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
         way(client, entry, argv)
+
+
+def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int:
+    """In a spread database, commands without keys overlap only with each other."""
+    if client.home_slot >= 0 or client.session.transaction is not None:
+        return -1
+    has_keys = entry.names_keys and not (entry.script_at and argv[2:3] == [b"0"])
+    return -1 if has_keys else client.nearest_slot
 
 
 def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:

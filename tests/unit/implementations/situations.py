@@ -28,6 +28,7 @@ from tests.unit.server.client import SteppingClock
 Outcome = dict[str, object]
 SLOT = key_slot(b"b")
 ROUNDS, STEPS = 6, 20
+_MULTI = encode_command([b"MULTI"])
 _TIMES = re.compile(r"usec\w*=[\d.]+,")
 
 
@@ -402,6 +403,37 @@ class PlainClients(TwoShards):
         socket.send(b"SELECT %d\r\n" % (index % 2))
         return socket
 
+    def request(self, client: int) -> bytes:
+        """With PING in it, both builds queue a transaction on the entry. See `PlainTransactions`."""
+        return super().request(client).replace(_MULTI, _MULTI + encode_command([b"PING"]))
+
+
+class PlainTransactions(PlainClients):
+    """The compiled loop forwards a whole transaction without queuing it, so QUEUED comes later.
+
+    That would shift other clients' commands. So the clients take turns here, and replies have no times.
+    """
+
+    evidence = ("QUEUED", "EXECABORT", "user_script")
+
+    def traffic(self, steps: int) -> Iterator[Outcome]:
+        for _ in range(4 * steps):
+            client = self.rng.randrange(len(self._clients))
+            self._reconnect_if_closed(client)
+            self.cluster.run(5)
+            self._deliver([(client, self.grammar.request())])
+            self.cluster.run(80)
+            outcome = self._outcome()
+            if f"replies to client {client}" not in outcome:  # its next requests would pile up
+                self._clients[client].close()
+            yield outcome | {
+                name: b"".join(each.values()) for name, each in outcome.items() if "replies" in name
+            }
+
+    def statistics(self) -> Outcome:
+        """Only an entry that queues counts a MULTI of its own."""
+        return {name: each for name, each in super().statistics().items() if name.startswith(("ACL", "data"))}
+
 
 class PlainFailovers(PlainClients):
     """Commands are handed back, and sent again."""
@@ -415,7 +447,7 @@ class PlainFailovers(PlainClients):
 
 
 _KINDS = (Situation, BlockedClients, BusyScripts, DurableMode, SingleShard, Snapshots, Indexes)
-_WITH_TWO_SHARDS = (KeyByKey, AtomicExport, WholeDatabase, PlainClients, PlainFailovers)
+_WITH_TWO_SHARDS = (KeyByKey, AtomicExport, WholeDatabase, PlainClients, PlainTransactions, PlainFailovers)
 SITUATIONS = {kind.__name__: kind for kind in (*_KINDS, *_WITH_TWO_SHARDS)}
 
 
