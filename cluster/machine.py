@@ -475,7 +475,8 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id.
     Valkey drops the message and closes the link, unless it got a full header on that link while it already
     knew the sender. Our first PING may have arrived before that. So each link carries one more batch with a
-    full header after the node has shown that it knows us.
+    full header after the node has shown that it knows us. In a new cluster, that takes a node timeout.
+    A node that counts absence runs Shoal, which remembers any full header.
     """
     full: Publish | None = None
     light = Publish(None, event.messages, event.sharded)
@@ -489,7 +490,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
             else:
                 full = full or Publish(context.header(), event.messages, event.sharded)
                 context.send(link, full)
-            link.is_identified = node.knows_us
+            link.is_identified = node.knows_us or node.counts_absence
 
 
 def _on_settings_changed(context: Context) -> None:

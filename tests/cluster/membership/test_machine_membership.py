@@ -260,6 +260,15 @@ def test_a_light_publish_goes_only_to_nodes_that_support_it_and_know_us() -> Non
     assert [message.header is None for message in stage.sent(Publish, to=D)] == [False]
 
 
+def test_a_shoal_node_gets_light_headers_before_it_has_shown_that_it_knows_us() -> None:
+    stage = Stage(B)
+    peer = stage.view.nodes[A]
+    peer.knows_us, peer.light_header_publish, peer.counts_absence = False, True, True
+    for is_light in (False, True):
+        stage.step(ev.PublishToCluster([(b"news", b"hello")]))
+        assert [message.header is None for message in stage.sent(Publish, to=A)] == [is_light]
+
+
 def test_each_link_carries_a_full_header_after_the_peer_knows_us_and_before_any_light_one() -> None:
     stage = Stage(B)
     reader = NodeFlag.PRIMARY | NodeFlag.LIGHT_HEADER_PUBLISH
