@@ -113,7 +113,8 @@ def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
     value = call.db.change_hash(key, fields)
     if value is None:
         return 0
-    removed = list(filter(value.discard, fields))
+    # A packed hash can change its class on the way, so `discard` is looked up each time.
+    removed = [field for field in fields if value.discard(field)]
     if removed:
         fields_changed(call, key, "hdel", removed, len(removed))
         call.db.delete_if_empty(key, value)

@@ -22,6 +22,7 @@ from shoal.node.dataset.types.hashes import (
 )
 from shoal.node.dataset.types.pure_hashes import MAX_PACKED_BYTES, PackedHash
 from shoal.node.dataset.types.values import type_name
+from tests.unit.commands.client import Client
 from tests.unit.dataset.limits import pure_only
 from tests.unit.samples import load, plain_keyspace, save
 
@@ -107,3 +108,9 @@ def test_packed_hashes_survive_saving_and_load_as_packed() -> None:
     loaded = load(save(keyspace))
     assert plain_keyspace(loaded) == plain_keyspace(keyspace)
     assert all(type(loaded.databases[0].read_hash(b"shaped %d" % n)) is PackedHash for n in range(3))
+
+
+def test_hdel_goes_on_after_the_hash_has_become_a_table() -> None:
+    client = Client()
+    client.keyspace.databases[0].set(b"k", packed_hash(b"first-of-3 1 second-of-3 2 third-of-3 3".split()))
+    assert client("HDEL k first-of-3 second-of-3") == 2
