@@ -107,15 +107,22 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
         record(call, key, stream, options.producer, message, entry_id)
     call.db.changed(key, "xadd")
     if is_propagated_in_parts:
-        if trim is not None and trim_by_policy(call, key, stream, trim, options.policy):
-            call.db.announce(key, "xtrim")
+        if trim is not None:
+            _announce_trim(call, key, trim_by_policy(call, key, stream, trim, options.policy))
         return text
-    if trim is not None and stream.trim(trim):
-        call.db.announce(key, "xtrim")
+    if trim is not None:
+        _announce_trim(call, key, stream.trim(trim))
     if call.keyspace.is_propagating and (options.approximate or options.newer_at or given.sequence is None):
         exact = options.rewritten(args[: options.size], stream)
         call.propagate(b"XADD", key, *exact, text, *pairs)
     return text
+
+
+def _announce_trim(call: Call, key: bytes, dropped: int) -> None:
+    if dropped:
+        call.db.announce(key, "xtrim")
+    else:
+        call.db.recount(key)  # a node without entries may have been freed
 
 
 @command(
@@ -186,6 +193,8 @@ def xtrim(call: Call, key: bytes, *args: bytes) -> Reply:
         call.propagate(b"XTRIM", key, *options.rewritten(args, stream))
     if dropped:
         call.db.changed(key, "xtrim", dropped)
+    else:
+        call.db.recount(key)  # a node without entries may have been freed
     return dropped
 
 

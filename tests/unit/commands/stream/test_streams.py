@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.eviction.last_access import AccessInfo
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.types.sizes import value_bytes
@@ -14,6 +15,7 @@ from shoal.node.dataset.types.values import Value
 from shoal.node.resp.replies import CommandError
 from tests.unit.commands.client import Client
 from tests.unit.samples import plain
+from tests.unit.server.client import World
 
 NOW = 1_700_000_000_000
 
@@ -174,3 +176,13 @@ def test_only_a_replay_may_claim_with_a_time_in_the_future(client, is_replaying)
     client.keyspace.is_replaying, later_ms = is_replaying, NOW + 3
     client(f"XCLAIM s g c 0 1 TIME {later_ms}")
     assert (str(later_ms) in str(client("XINFO STREAM s FULL"))) == is_replaying
+
+
+@pytest.mark.parametrize(
+    "trim", ["XTRIM a MINID 4", "XTRIM a MINID 4 ACKED", "XADD a MINID 4 9 f v", "XADD a ACKED MINID 4 9 f v"]
+)
+def test_a_trim_that_frees_only_an_empty_node_is_counted(trim: str) -> None:
+    node = World(stream_node_max_entries=3).client()
+    for line in (*(f"XADD a {number} f v" for number in range(1, 6)), "XDEL a 3", "XTRIM a MINID 3", trim):
+        node(*line.split())
+    check_dataset(node.server.keyspace)
