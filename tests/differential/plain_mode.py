@@ -44,7 +44,7 @@ class Adapter:
     """Keeps the commands of one connection in whole databases. It leaves out those that need two shards."""
 
     def __init__(self) -> None:
-        self._is_new, self._is_queuing = True, False
+        self._is_new, self._is_queuing, self._is_watching = True, False, False
 
     def adapt(self, data: bytes) -> bytes:
         if not IS_ON:
@@ -59,6 +59,10 @@ class Adapter:
 
     def _adapt(self, argv: Arguments) -> list[Arguments]:
         name = argv[0].upper()
+        if name in (
+            (b"EXEC", b"DISCARD", b"RESET") if self._is_queuing else (b"WATCH", b"UNWATCH", b"RESET")
+        ):
+            self._is_watching = name == b"WATCH"
         if name in (b"MULTI", b"EXEC", b"DISCARD", b"RESET"):
             self._is_queuing = name == b"MULTI"
         if name == b"RESET":
@@ -70,7 +74,9 @@ class Adapter:
         if name in (b"SELECT", b"FLUSHALL") and self._is_queuing:
             return [_LEFT_OUT]
         if name == b"SELECT":
-            return [[name, _DATABASES[argv[1]]] if argv[1] in _DATABASES else _LEFT_OUT]
+            # A change of the database breaks a watch, as docs/plain-port.md says.
+            is_alike = argv[1] in _DATABASES and not self._is_watching
+            return [[name, _DATABASES[argv[1]]] if is_alike else _LEFT_OUT]
         return [argv]
 
 

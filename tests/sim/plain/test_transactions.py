@@ -103,3 +103,10 @@ def test_a_malformed_exec_without_multi_aborts_and_ends_the_watch():
     client("SET", "a", 1)
     assert client("EXEC", "x").startswith("EXECABORT Transaction discarded because of: wrong number")
     assert [client("MULTI"), client("GET", "a"), client("EXEC")] == ["OK", "QUEUED", ["1"]]
+
+
+def test_exec_fails_if_the_client_has_changed_its_database_since_watch(cluster):
+    client = cluster.plain(1)
+    client.pipeline(f"WATCH {A}", "SELECT 2")
+    assert outcome(client, f"INCR {A}") is None
+    assert outcome(client, f"INCR {A}") == [1]
