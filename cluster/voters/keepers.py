@@ -73,13 +73,17 @@ def agree(context: Context, news: Record) -> bool:
     add(context, news)
     if is_agreed(context, news):
         return True
+    _ask(context, context.view.record.keepers.ids, news)
+    return False
+
+
+def _ask(context: Context, ids: Group, news: Record) -> None:
     view = context.view
-    for node_id in sorted(view.record.keepers.ids & view.nodes.keys()):
+    for node_id in sorted(ids & view.nodes.keys()):
         if _listens(view, node := view.nodes[node_id]) and not _has(context, news, node):
             told = exchange.last_told(node, MODULE_ID)
             told = told if isinstance(told, Record) and told.includes(news) else None
             exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=REPEAT_MS, news=told)
-    return False
 
 
 def is_agreed(context: Context, news: Record) -> bool:
@@ -202,7 +206,10 @@ def follow_voters(context: Context) -> None:
     ):
         add(context, Record(ballot=step[0], keepers=step[1]))
     keepers = view.record.keepers
-    if agree(context, Record(ballot=view.record.ballot, keepers=keepers)) and keepers.groups == (wanted,):
+    news = Record(ballot=view.record.ballot, keepers=keepers)
+    if not keepers.groups[0] and keepers.groups != (wanted,):
+        _ask(context, frozenset(view.nodes), news)  # all must consent before a rival loses patience
+    if agree(context, news) and keepers.groups == (wanted,):
         change.is_forced &= bool(why_no_majority(view))
 
 

@@ -9,6 +9,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.state.spec import Notice
+from shoal.cluster.voters import keepers
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_upkeep import LONG_MS, obstacle, replica_of, three_shards
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
@@ -240,6 +241,34 @@ def test_takeover_restores_a_lost_majority_of_the_keepers():
     fleet.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert final_value(fleet) == "old"
     assert fleet.info(replica)["cluster_keepers"] == ",".join(sorted(replica.view.voter_ids))
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_the_first_keepers_are_named_only_once_a_spare_can_replace_a_lost_node(monkeypatch, has_started):
+    def shown():
+        return {bool(fleet.info(node)["cluster_keepers"]) for node in fleet.alive}
+
+    def kill_proposer(node):
+        groups = node.view.record.keepers.groups
+        if not lost and groups[-1] and bool(groups[0]) == has_started:
+            lost.extend(each for each in fleet.nodes if each.id == node.view.record.ballot.node != node.id)
+            kill(*lost)
+
+    fleet, lost = Fleet(0, 7, Layout(3, 1), **DURABLE).settle(), []
+    write(fleet, "old")
+    with monkeypatch.context() as patch:  # as while a node runs Shoal 0.3
+        patch.setattr(keepers, "_wanted", lambda view: keepers.NOBODY)
+        fleet.run_until(lambda: shown() == {False}, "the record ends")
+    fleet.after_turn = kill_proposer
+    fleet.run(LONG_MS)
+    assert len(lost) == 1
+    assert shown() == {has_started}
+    if not has_started:
+        assert "send CLUSTER FORGET" in fleet.info(fleet.alive[0])["cluster_layout_obstacle"]
+        for node in fleet.alive:
+            fleet.ask(node, "CLUSTER", "FORGET", lost[0].id)
+    assert final_value(fleet) == "old"
+    assert (fleet.shape(), shown()) == ([2] * 3, {True})
 
 
 def test_the_keepers_follow_failovers_in_quick_succession():
