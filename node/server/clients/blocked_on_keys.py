@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
+from typing import cast
 
 from shoal.cluster.routing import Serve, route_blocked
 from shoal.node.commands.call import KeyWait
@@ -102,8 +103,8 @@ class WaitingForKeys(Blocked):
             blocked_key.leave(self.session, self.wait)
 
 
-def run_again(session: Session, argv: Arguments, _ready: bytes) -> Reply:
-    """The `serve` of a client that a compiled handler has blocked."""
+def _run_again(session: Session, argv: Arguments) -> Reply:
+    """Stands for `KeyWait.serve` if a compiled handler has blocked the client."""
     entry = session.last_entry
     assert entry is not None
     return entry.handler(session, *argv[entry.skip :])
@@ -162,8 +163,7 @@ class BlockedOnKeys:
             self._plan_retry(blocked_key, wait)
             keys.append(blocked_key)
         self.clients.block(session, WaitingForKeys(session, wait, keys, self._keyspace.steady_ms))
-        timeouts = self.clients.deadlines.heap
-        if timeouts and timeouts[0][3] is session.blocked:
+        if wait.timeout_ms and self.clients.deadlines.heap[0][3] is session.blocked:
             self.has_left_work = True
 
     def _blocked_key(self, database: Database, key: bytes) -> BlockedKey:
@@ -217,7 +217,7 @@ class BlockedOnKeys:
         try:
             while self.ready:
                 batch = self.ready[:]
-                self.ready.clear()
+                del self.ready[:]
                 for blocked_key in batch:
                     blocked_key.is_ready = False
                     self._serve_key(blocked_key)
@@ -278,7 +278,9 @@ class BlockedOnKeys:
             self.has_left_work = True
             if session.restricted and not self._is_still_permitted(session):
                 return
-            has_finished = self._retry(session, partial(wait.serve, blocked_key.key))
+            again = cast(WaitingForKeys, session.blocked).again
+            attempt = partial(_run_again, session, again) if again else partial(wait.serve, blocked_key.key)
+            has_finished = self._retry(session, attempt)
             if has_finished and session.has_input:
                 self._context.run_later(session)
         if not has_finished:
@@ -299,8 +301,11 @@ class BlockedOnKeys:
 
     def _hold(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
         """Set a ready key aside if serving the client may reach a leaving key. Returns whether it did."""
-        gates, entry, blocked = self._gates, session.last_entry, session.blocked
-        if not (gates.migrating_keys or gates.paused_slots) or entry is None or blocked is None:
+        gates = self._gates
+        if not (gates.migrating_keys or gates.paused_slots):
+            return False
+        entry, blocked = session.last_entry, session.blocked
+        if entry is None or blocked is None:
             return False
         if not holds_blocked(gates, session.home_slot, entry, blocked.argv, wait):
             return False

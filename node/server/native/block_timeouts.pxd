@@ -10,3 +10,5 @@ cdef class BlockTimeouts:
     cdef readonly object next_batch_ms
     cdef int64_t _number
     cdef Py_ssize_t _compact_at
+
+    cpdef add(self, session, blocked)

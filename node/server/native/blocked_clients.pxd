@@ -2,10 +2,13 @@
 
 cimport cython
 
+from shoal.node.server.native cimport block_timeouts
+
 
 @cython.final
 cdef class BlockedClients:
-    cdef readonly object deadlines, run_pending
+    cdef readonly block_timeouts.BlockTimeouts deadlines
+    cdef readonly object run_pending
     cdef object _context, _replies
     cdef dict _sessions
 

@@ -2,6 +2,8 @@
 
 cimport cython
 
+from shoal.node.server.native cimport blocked_clients
+
 
 @cython.final
 cdef class BlockedKey:
@@ -18,7 +20,7 @@ cdef class BlockedKey:
 
 @cython.final
 cdef class BlockedOnKeys:
-    cdef readonly object clients
+    cdef readonly blocked_clients.BlockedClients clients
     cdef readonly list ready
     cdef readonly dict retries
     cdef bint has_left_work, _is_serving

@@ -73,7 +73,6 @@ cdef class NativeDispatcher:
     cdef int64_t finish(self, const Request* request) except? -1
     cdef void check_share(self) noexcept
     cdef int serve_blocked(self) except -1
-    cdef inline int _report(self) except -1
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1
     cdef int _call_reworded(self, session, const Request* request) except -1
     cdef int _forget_client(self, Command command) except -1

@@ -13,7 +13,7 @@ from cpython.ref cimport Py_INCREF
 from cpython.tuple cimport PyTuple_New, PyTuple_SET_ITEM
 from libc.string cimport memmove
 
-from shoal.node.commands.native.call cimport DECLINED, MAX_COPIED_BYTES
+from shoal.node.commands.native.call cimport MAX_COPIED_BYTES
 from shoal.node.dataset.native cimport key_entry
 from shoal.node.dataset.native.hash_index cimport prefetch_memory
 from shoal.node.dataset.native.key_table cimport Place, locate
@@ -24,6 +24,7 @@ from shoal.node.resp.native.replies cimport write_reply
 from shoal.node.resp.native.writer cimport write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, REPORT, SCRIPT, is_kind
+from shoal.node.server.native.handler_call cimport call_handler
 from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, read_name, share_of, skip, trim
 from shoal.node.server.native.tracked_keys cimport TrackedKeys
 
@@ -59,7 +60,7 @@ cdef class NativeDispatcher:
         self.checks = Checks(context.gates, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
-        self._waiters = Waiters(runner, self.call, self.commands, self.timing, self.writes)
+        self._waiters = Waiters(runner, self.call, self.commands, self.checks, self.timing, self.writes)
         self._pubsub = <PubSub?>runner.replies.pubsub
 
     # --- the state ---------------------------------------------------------------------------------
@@ -110,7 +111,8 @@ cdef class NativeDispatcher:
                 self.writes.propagation.flush()
             return 0
         self.leave()
-        self.writes.propagation.flush()
+        if self.writes._writers or self.writes.propagation.catch_up is not None:
+            self.writes.propagation.flush()
         self.call.end()
         self.commands.publish()
         trim(&self.call.reply)
@@ -230,17 +232,14 @@ cdef class NativeDispatcher:
         cdef Py_ssize_t replied = call.reply.size, output_bytes = self.output_bytes()
         cdef int64_t changes = call.changes
         cdef bint is_done
-        call.argv, call.argc, call.slot = request.argv, request.argc, request.slot
         call.can_wait = nesting == OUTERMOST and not self._is_replay
-        call.propagated.size, call.more_propagated, call.has_uncounted_change = 0, 0, False
         call.may_attach = nesting != IN_SCRIPT and not self._is_replay
         try:
-            is_done = command.run is not NULL and command.run(call) != DECLINED
-            if is_done:
-                call.recount()
-                self._report()
-                if call.attached:
-                    self._queue_attached()
+            is_done = call_handler(call, request, &self.has_called_python)
+            if self._pubsub.has_left_work:
+                self.may_have_left_work, self._pubsub.has_left_work = True, False
+            if is_done and call.attached:
+                self._queue_attached()
         except Exception as error:
             call.discard_reply(replied)
             is_done = True
@@ -263,16 +262,6 @@ cdef class NativeDispatcher:
             self.is_share_over = True
         request.reply_bytes = self.output_bytes() - output_bytes
         return True
-
-    cdef inline int _report(self) except -1:
-        """Tell indexes, watchers and observers what a compiled handler has changed."""
-        if self.call.to_index:
-            self.call.publish()
-        if self.call.records:
-            self.call.report()
-            self.has_called_python |= bool(self.call.observed or self.call.observed_bookkeeping)
-        if self._pubsub.has_left_work:
-            self.may_have_left_work, self._pubsub.has_left_work = True, False
 
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1:
         """`CommandRunner.call` without the timing. The handler needs only the keys to be current."""

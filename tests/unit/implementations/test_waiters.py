@@ -110,3 +110,20 @@ def test_a_client_in_another_database_is_served_from_that_one():
     waiting.send(encoded("BLPOP k 0"))
     assert run(client, "RPUSH k a b; COPY k k DB 1; LLEN k")[0] == [2, 1, 2]
     assert waiting.received() == [["k", "a"]]
+
+
+def test_a_client_that_a_gate_leaves_to_python_is_served_there():
+    world = World()
+    client, waiting = world.client(), world.client()
+    run(waiting, "CLIENT NO-TOUCH ON; BLMOVE k other LEFT LEFT 0")
+    with python_calls() as files:
+        client("RPUSH", "k", "a")
+    assert waiting.received() == ["a"]
+    assert any(file.endswith("runner.py") for file in files)
+
+
+def test_the_waking_client_goes_on_with_its_own_permissions():
+    world = World()
+    client, waiting = user_of(world, "+@all ~k"), world.client()
+    waiting.send(encoded("BLPOP k 0"))
+    assert run(client, "RPUSH k a; GET secret") == ([1, NO_KEY], [])
