@@ -1,4 +1,4 @@
-"""Decides from its bytecode whether a script always ends quickly.
+"""Decides from its bytecode whether a script or function always ends quickly.
 
 Why: a script may run forever, so the server runs it on a separate stack where it can be suspended
 (`node/server/scripting/suspension.py`). Switching stacks takes an eighth of a short script's time. A bounded

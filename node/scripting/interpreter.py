@@ -80,6 +80,7 @@ class RegisteredFunction:
     flags: list[bytes]
     description: bytes | None
     callback: Script = None
+    is_bounded: bool = False
 
 
 Accept = Callable[[RegisteredFunction], bytes | None]
@@ -320,10 +321,13 @@ class Interpreter:
             function.callback = callback
         return self._registered
 
-    def _register(self, name: bytes, flags: bytes, description: bytes | bool, _: int) -> bytes | None:
+    def _register(
+        self, name: bytes, flags: bytes, description: bytes | bool, dumped: bytes | bool
+    ) -> bytes | None:
         function = RegisteredFunction(
             name, flags.split(b",") if flags else [], description if isinstance(description, bytes) else None
         )
+        function.is_bounded = isinstance(dumped, bytes) and is_bounded(dumped)
         refused = self._accept(function)
         if refused is None:
             self._registered.append(function)

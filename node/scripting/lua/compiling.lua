@@ -4,7 +4,7 @@
 local host, environment = ...
 
 local byte, dump, loadstring, setfenv, type = string.byte, string.dump, loadstring, setfenv, type
-local prepare = host.prepare
+local pcall, prepare = pcall, host.prepare
 
 local function is_bytecode(chunk)
     return type(chunk) == "string" and byte(chunk) == 27
@@ -29,9 +29,21 @@ local function compile(source, name)
     return in_environment(chunk, message)
 end
 
+-- The bytecode of a function, or false if that does not tell what it calls: `setfenv` can replace its globals.
+local function bytecode(callback)
+    local is_lua, dumped = pcall(dump, callback)
+    return is_lua and not host.deprecated_api and dumped
+end
+
 -- Returns a global as scripts see it.
 local function global(name)
     return environment[name]
 end
 
-return { is_bytecode = is_bytecode, in_environment = in_environment, compile = compile, global = global }
+return {
+    is_bytecode = is_bytecode,
+    in_environment = in_environment,
+    compile = compile,
+    bytecode = bytecode,
+    global = global,
+}

@@ -100,7 +100,7 @@ local function register_function(...)
         tostring(name),
         concat(names, ","),
         description and tostring(description) or false,
-        #registered + 1
+        compiling.bytecode(callback)
     )
     if refused then
         fail(refused)

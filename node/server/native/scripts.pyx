@@ -155,7 +155,8 @@ cdef class NativeScripts(Bridge):
         cdef bytes command = (<Command>request.command).name, name = to_bytes(request.argv[1])
         if command.startswith(b"fcall"):
             functions = self._scripts.functions
-            return functions.find(name) if functions.is_current else None
+            is_current = functions.compiled_from is self._dispatcher.call.keyspace.functions
+            return (<dict?>functions.by_name).get(name.lower()) if is_current else None  # `Functions.find`
         cache = self._scripts.cache
         script = (<dict?>(cache.by_digest if command.startswith(b"evalsha") else cache.by_body)).get(name)
         if script is not None and load(script, NAME) in (from_eval := cache.from_eval):

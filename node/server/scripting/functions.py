@@ -49,9 +49,9 @@ class Functions:
         self._keyspace = context.keyspace
         self.interpreter = LazyInterpreter(self._api.new_interpreter)
         self._libraries: dict[bytes, Library] = {}
-        self._by_name: dict[bytes, Function] = {}
+        self.by_name: dict[bytes, Function] = {}
         """Every function, by its name in lower case."""
-        self._compiled_from: tuple[bytes, ...] = ()
+        self.compiled_from: tuple[bytes, ...] = ()
 
     @property
     def memory_bytes(self) -> int:
@@ -61,7 +61,7 @@ class Functions:
     @property
     def is_current(self) -> bool:
         """Whether the compiled libraries are those of the keyspace."""
-        return self._compiled_from is self._keyspace.functions
+        return self.compiled_from is self._keyspace.functions
 
     @property
     def libraries(self) -> dict[bytes, Library]:
@@ -74,7 +74,7 @@ class Functions:
         """Find a function by name, ignoring case."""
         if not self.is_current:
             self._recompile()
-        return self._by_name.get(name.lower())
+        return self.by_name.get(name.lower())
 
     # --- changing them -----------------------------------------------------------------------------
 
@@ -128,8 +128,8 @@ class Functions:
         self._index(libraries)
 
     def _index(self, libraries: dict[bytes, Library]) -> None:
-        self._libraries, self._compiled_from = libraries, self._keyspace.functions
-        self._by_name = {
+        self._libraries, self.compiled_from = libraries, self._keyspace.functions
+        self.by_name = {
             name.lower(): function
             for library in libraries.values()
             for name, function in library.functions.items()
@@ -189,7 +189,7 @@ class Functions:
             registered.callback,
             self.interpreter.get(),
             is_function=True,
-            is_bounded=False,
+            is_bounded=registered.is_bounded,
             flag_names=tuple(registered.flags),
             description=registered.description,
         )

@@ -68,3 +68,20 @@ def test_bounded_scripts_return_results_and_errors_as_usual(world: World) -> Non
     assert client("EVAL", "return redis.call('nosuch')", 0).startswith("ERR Unknown Redis command")
     assert client("EVAL", "return {1, 'a'}", 0) == [1, "a"]
     assert world.server.scripts.running is None
+
+
+@pytest.mark.parametrize(
+    ("callback", "has_setfenv", "is_bounded"),
+    [
+        ("function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end", False, True),
+        ("function(keys, args) return redis.call('INCRBY', keys[1], args[1]) end", True, False),
+        ("function() return endless() end", False, False),
+        ("endless", False, False),
+        ("('').len", False, False),
+    ],
+)
+def test_a_function_is_bounded_only_if_its_own_code_shows_that(callback, has_setfenv, is_bounded):
+    world = World(lua_enable_deprecated_api=has_setfenv)
+    code = f"local function endless() while true do end end redis.register_function('f', {callback})"
+    assert world.client()("FUNCTION", "LOAD", f"#!lua name=l\n{code}") == "l"
+    assert world.server.scripts.functions.find(b"f").is_bounded == is_bounded
