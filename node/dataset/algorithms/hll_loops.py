@@ -17,6 +17,8 @@ function checks their sizes itself.
 
 import math
 
+from shoal.node.dataset.algorithms import word_casts
+
 _REGISTERS = 16384
 _HEADER_SIZE = 16
 _DENSE_SIZE = 16 + 12288
@@ -30,6 +32,8 @@ _SEED = 0xADC83B19
 _MULTIPLIER = 0xC6A4A7935BD1E995
 _UINT64_MAX = 0xFFFFFFFFFFFFFFFF
 _INT64_MAX = 0x7FFFFFFFFFFFFFFF
+_TOP_BITS = 0x8080808080808080
+_LOW_6_OF_16, _LOW_12_OF_32 = 0x003F003F003F003F, 0x00000FFF00000FFF
 _ALPHA = 0.721347520444481703680  # 1 / (2 ln 2)
 
 # By the first byte of a run. A CPU cannot predict whether the next one is a ZERO or a VAL.
@@ -211,15 +215,10 @@ def merge_into(ranks: bytearray, sketch: bytearray) -> None:
     _require_all(ranks)
     data, size, out = sketch, len(sketch), ranks
     if _is_dense(sketch):
-        for group in range(_REGISTERS // 4):
-            at = _HEADER_SIZE + 3 * group
-            if not (data[at] or data[at + 1] or data[at + 2]):
-                continue
-            first, bits = 4 * group, data[at] | data[at + 1] << 8 | data[at + 2] << 16
-            out[first] = max(out[first], bits & 63)
-            out[first + 1] = max(out[first + 1], bits >> 6 & 63)
-            out[first + 2] = max(out[first + 2], bits >> 12 & 63)
-            out[first + 3] = max(out[first + 3], bits >> 18)
+        for group in range(_REGISTERS // 8):
+            # Reading from two bytes earlier gives a whole word, which never passes the end.
+            new = _spread(word_casts.load(data, _HEADER_SIZE - 2 + 6 * group) >> 16)
+            word_casts.store(out, 8 * group, _greater(word_casts.load(out, 8 * group), new))
         return
     at, first = _HEADER_SIZE, 0
     while at < size:
@@ -239,9 +238,11 @@ def raise_all(sketch: bytearray, ranks: bytearray, sparse_max_bytes: int) -> Non
     """Raise the registers one by one, which keeps a sparse sketch sparse if it can."""
     own = bytearray(_REGISTERS)
     merge_into(own, sketch)
+    _require_all(ranks)
+    data, before = ranks, own
     at, first = _HEADER_SIZE, 0
     for register in range(_REGISTERS):
-        if ranks[register] <= own[register]:
+        if data[register] <= before[register]:
             continue
         # Skip the runs that are done, but stay on one that no join can extend to this register.
         while not _is_dense(sketch) and (following := at + _size_of(sketch[at])) < len(sketch):
@@ -264,6 +265,20 @@ def set_ranks(sketch: bytearray, ranks: bytearray) -> None:
             out[at], out[at + 1], out[at + 2] = bits & 255, bits >> 8 & 255, bits >> 16 & 255
     sketch[_HEADER_SIZE:] = packed
     sketch[_ENCODING_AT] = 0
+
+
+def _spread(word: int) -> int:
+    """Give each of eight dense registers a byte. Each line halves the groups."""
+    word = word & 0xFFFFFF | word >> 24 << 32
+    word = word & _LOW_12_OF_32 | (word >> 12 & _LOW_12_OF_32) << 16
+    return word & _LOW_6_OF_16 | (word >> 6 & _LOW_6_OF_16) << 8
+
+
+def _greater(old: int, new: int) -> int:
+    """The greater rank in each byte. A byte's top bit survives the subtraction unless `new` is less."""
+    gain = (new | _TOP_BITS) - old
+    tops = gain & _TOP_BITS
+    return old + (gain & tops - (tops >> 7))
 
 
 def _require_all(ranks: bytearray) -> None:

@@ -4,12 +4,14 @@ cimport cython
 from libc cimport math
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from shoal.node.dataset.native cimport word_casts
+
 ctypedef const uint8_t* Input
 ctypedef uint8_t* Output
 
 cdef int _REGISTERS, _HEADER_SIZE, _DENSE_SIZE, _ENCODING_AT, _RANK_MAX, _RANK_MAX_SPARSE
 cdef int _XZERO, _VAL, _ZERO_MAX, _VAL_MAX, _RUNS_TO_JOIN, _NO_ROOM
-cdef uint64_t _SEED, _MULTIPLIER, _UINT64_MAX
+cdef uint64_t _SEED, _MULTIPLIER, _UINT64_MAX, _TOP_BITS, _LOW_6_OF_16, _LOW_12_OF_32
 cdef int64_t _INT64_MAX
 cdef double _ALPHA
 cdef int[256] _RANKS, _SPANS
@@ -58,18 +60,27 @@ cpdef void check_runs(bytearray sketch) except *
 
 
 @cython.locals(
-    data=Input, out=Output, size=Py_ssize_t, at=Py_ssize_t, group=int, first=int, register=int,
-    bits=int, rank=int, span=int,
+    data=Input, out=Output, size=Py_ssize_t, at=Py_ssize_t, group=Py_ssize_t, first=int, register=int,
+    new=uint64_t, rank=int, span=int,
 )
 cpdef void merge_into(bytearray ranks, bytearray sketch) except *
 
 
-@cython.locals(own=bytearray, register=int, at=Py_ssize_t, following=Py_ssize_t, first=int, end=int)
+@cython.locals(
+    own=bytearray, data=Input, before=Input, register=int, at=Py_ssize_t, following=Py_ssize_t, first=int,
+    end=int,
+)
 cpdef void raise_all(bytearray sketch, bytearray ranks, int64_t sparse_max_bytes) except *
 
 
 @cython.locals(packed=bytearray, data=Input, out=Output, group=int, at=int, first=int, bits=int)
 cpdef void set_ranks(bytearray sketch, bytearray ranks) except *
+
+cdef uint64_t _spread(uint64_t word) noexcept
+
+
+@cython.locals(gain=uint64_t, tops=uint64_t)
+cdef uint64_t _greater(uint64_t old, uint64_t new) noexcept
 
 cdef void _require_all(bytearray ranks) except *
 
