@@ -277,7 +277,7 @@ cdef Outcome bitfield_ro(NativeCall call) except FAILED:
 
 
 cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
-    """Handles fields that lie inside the string."""
+    """Handles writes that lie inside the string. A read finds zeros after its end."""
     cdef Field[MAX_FIELDS] fields
     cdef int index, count = _parse_fields(call, fields)
     cdef bint writes = False
@@ -286,7 +286,7 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
         return DECLINED
     for index in range(count):
         writes |= fields[index].action != GET
-        if fields[index].offset + fields[index].width > text.size * 8:
+        if fields[index].action != GET and fields[index].offset + fields[index].width > text.size * 8:
             return DECLINED
         if not is_valid_bit(call, fields[index].offset):
             return DECLINED
@@ -295,7 +295,7 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
     write_array(&call.reply, count)
     cdef int written = 0
     for index in range(count):
-        written += _run_field(call, <char*>text.data, fields + index)
+        written += _run_field(call, text, fields + index)
     if writes:
         call.changed("setbit", written)
         call.count_growth(0)
@@ -305,13 +305,14 @@ cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
     return DONE
 
 
-cdef bint _run_field(NativeCall call, char* data, const Field* field) except -1:
+cdef bint _run_field(NativeCall call, Slice text, const Field* field) except -1:
     """Returns whether the field has changed. Values count from the least one, so that no sum overflows."""
     cdef uint64_t top = UINT64_MAX >> WORD_BITS - field.width, zero = top // 2 + 1 if field.is_signed else 0
     cdef uint64_t old = 0, operand = <uint64_t>field.operand
+    cdef char* data = <char*>text.data
     cdef int64_t at
     for at in range(field.offset, field.offset + field.width):
-        old = old << 1 | _bit_at(data, at)
+        old = old << 1 | (at >> 3 < text.size and _bit_at(data, at))
     old ^= zero
     cdef uint64_t base = zero if field.action == SET else old, new = base + operand & top
     cdef bint overflows = -operand > base if field.operand < 0 else operand > top - base

@@ -31,14 +31,16 @@ cdef inline bint add_floats(Slice value, Slice increment, char* space, Slice* to
 
 
 cdef inline bint _parse_long_double(Slice text, long double* number) noexcept:
-    """Read a decimal number without an exponent."""
+    """Read a decimal number. Its exponent has at most three characters, so it is far from the limits."""
     cdef char[MAX_OPERAND_BYTES] terminated
     cdef char* end
     cdef Py_ssize_t index
+    cdef bint starts_exponent
     if not 0 < text.size < MAX_OPERAND_BYTES:
         return False
     for index in range(text.size):
-        if text.data[index] not in b"0123456789.+-":
+        starts_exponent = text.data[index] in b"eE" and index + 4 >= text.size
+        if text.data[index] not in b"0123456789.+-" and not starts_exponent:
             return False
         terminated[index] = text.data[index]
     terminated[text.size] = 0

@@ -1,9 +1,9 @@
-"""DEL, EXISTS, TYPE, RENAME, EXPIRE, TTL and their variants."""
+"""DEL, EXISTS, TYPE, RENAME, COPY, MEMORY USAGE, EXPIRE, TTL and their variants."""
 
 from libc.stdint cimport INT64_MAX, uint64_t
 
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
-from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, expiry_of, object_of, value_of
+from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, counted_bytes, expiry_of, object_of, value_of
 from shoal.node.dataset.native.key_table cimport write_expiry
 from shoal.node.resp.native.buffer cimport Slice, append, equals, is_keyword, literal, parse_integer, slice_of
 from shoal.node.resp.native.writer cimport (
@@ -97,25 +97,64 @@ cdef Outcome type_(NativeCall call) except FAILED:
     return DONE
 
 
-cdef Outcome rename(NativeCall call) except FAILED:
-    """Stores the new key before it removes the old one, so that a failed allocation keeps the value."""
-    if not may_change_all(call, 1) or not call.look_up(1) or call.place.entry is NULL:
+cdef Outcome memory_usage(NativeCall call) except FAILED:
+    cdef int64_t samples = 0
+    cdef bint has_samples = call.argc == 5 and is_keyword(call.argv[3], b"samples")
+    if call.argc > 3 and not (has_samples and parse_integer(call.argv[4], &samples) and samples >= 0):
         return DECLINED
+    if not call.look_up(2) or call.place.entry is NULL:
+        return DECLINED
+    write_integer(&call.reply, counted_bytes(call.place.entry))
+    return DONE
+
+
+cdef object _find_source(NativeCall call):
+    """The value of the first key, if `_replace_destination` can store it. For None, decline."""
+    if not (call.look_up_for_change(2) and call.look_up(1)) or call.place.entry is NULL:
+        return None
     value = value_of(call.place.entry)
-    cdef int64_t expiry_ms = expiry_of(call.place.entry)
     if equals(call.argv[1], call.argv[2]) or isinstance(value, (ModuleValue, ExpiringHash)):
-        return DECLINED
+        return None
     if type(value) is Stream and value.has_newer_state:
-        return DECLINED
-    if call.hides_expired and expiry_ms != NO_EXPIRY:  # a writable replica must remember the key
-        return DECLINED
-    write_ok(&call.reply)
-    call.touch()
+        return None
+    if call.hides_expired and call.place.entry.has_expiry:  # a writable replica must remember the key
+        return None
+    return value
+
+
+cdef int _replace_destination(NativeCall call, value) except -1:
+    """Store a value at the second key, with the expiry of the key at `place`."""
+    cdef int64_t expiry_ms = expiry_of(call.place.entry)
     call.look_up(2)
     if call.place.entry is not NULL:
         call.remove()
         call.look_up(2)
     call.store_value(value, expiry_ms)
+
+
+cdef Outcome copy(NativeCall call) except FAILED:
+    cdef bint replaces = call.argc == 4 and is_keyword(call.argv[3], b"replace")
+    if not (replaces or (call.argc == 3 and call.look_up(2) and call.place.entry is NULL)):
+        return DECLINED
+    if (value := _find_source(call)) is None:
+        return DECLINED
+    if type(value) is not bytes:
+        value = VALUE_TYPES[type(value)].copy(value)
+        call.look_up(1)  # Python code may have run
+    write_integer(&call.reply, 1)
+    call.count_read()
+    _replace_destination(call, value)
+    call.changed("copy_to", 1)
+    return DONE
+
+
+cdef Outcome rename(NativeCall call) except FAILED:
+    """Stores the new key before it removes the old one, so that a failed allocation keeps the value."""
+    if not call.look_up_for_change(1) or (value := _find_source(call)) is None:
+        return DECLINED
+    write_ok(&call.reply)
+    call.touch()
+    _replace_destination(call, value)
     call.look_up(1)
     call.remove()
     call.changed("rename_from", 1)
@@ -250,6 +289,8 @@ HANDLERS |= {
     "EXISTS": handler(exists),
     "TOUCH": handler(touch),
     "TYPE": handler(type_),
+    "MEMORY|USAGE": handler(memory_usage),
+    "COPY": handler(copy),
     "RENAME": handler(rename),
     "PERSIST": handler(persist),
     "EXPIRE": handler(expire),

@@ -1,14 +1,19 @@
-"""SCAN and KEYS, without an object for each key. `StoredKeys.scan` explains the cursor."""
+"""SCAN, KEYS, HSCAN and SSCAN, without an object for each key. `StoredKeys.scan` explains the cursor."""
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memcmp
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, NativeCall, Outcome, handler
-from shoal.node.dataset.native cimport hash_index
+from shoal.node.commands.native.call cimport (
+    DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
+)
+from shoal.node.dataset.native cimport hash_index, table
 from shoal.node.dataset.native.glob_loops cimport Automaton
 from shoal.node.dataset.native.key_entry cimport Entry, is_due, key_of, object_of
 from shoal.node.dataset.native.key_table cimport SLOT_COUNT, next_slot
 from shoal.node.dataset.native.slot_keys cimport Slot
+from shoal.node.dataset.native.table_layout cimport TableData, Text
+from shoal.node.dataset.native.table_mapping cimport TableMapping
+from shoal.node.dataset.native.table_values cimport HashValue, SetValue
 from shoal.node.resp.native.buffer cimport (
     Buffer, Slice, append, contents, equals, is_keyword, literal, parse_integer, release, slice_of, to_bytes
 )
@@ -29,50 +34,91 @@ cdef struct Search:
     int64_t now_ms
     Py_ssize_t visited, found
     Buffer keys  # those that were found, as bulk strings
-    bint needs_python
+    bint needs_python, with_values
+
+
+cdef struct ScanOptions:
+    int64_t cursor, count
+    Slice pattern
+    const Slice* type_name  # or NULL
+
+
+cdef bint _parse_scan(NativeCall call, int first, int end, ScanOptions* options) noexcept:
+    """Read the cursor and the options that have a value."""
+    cdef int position
+    options[0] = ScanOptions(0, DEFAULT_COUNT, literal(b"*"), NULL)
+    if (end - first) % 2 == 0 or not parse_integer(call.argv[first], &options.cursor):
+        return False
+    for position in range(first + 1, end, 2):
+        if is_keyword(call.argv[position], b"match"):
+            options.pattern = call.argv[position + 1]
+        elif is_keyword(call.argv[position], b"type"):
+            options.type_name = call.argv + position + 1
+        elif not is_keyword(call.argv[position], b"count"):
+            return False
+        elif not parse_integer(call.argv[position + 1], &options.count) or options.count < 1:
+            return False
+    return options.cursor >= 0
 
 
 cdef Outcome scan(NativeCall call) except FAILED:
-    cdef int64_t cursor = 0, count = DEFAULT_COUNT
-    cdef Slice pattern = literal(b"*")
-    cdef bytes type_name = None
-    cdef int position
-    if call.argc % 2 or not parse_integer(call.argv[1], &cursor):
+    cdef ScanOptions options
+    if not _parse_scan(call, 1, call.argc, &options):
         return DECLINED
-    for position in range(2, call.argc, 2):
-        if is_keyword(call.argv[position], b"match"):
-            pattern = call.argv[position + 1]
-        elif is_keyword(call.argv[position], b"type"):
-            type_name = to_bytes(call.argv[position + 1]).lower()
-        elif not is_keyword(call.argv[position], b"count"):
-            return DECLINED
-        elif not parse_integer(call.argv[position + 1], &count) or count < 1:
-            return DECLINED
-    if cursor < 0 or cursor // SLOT_COUNT >> hash_index.CURSOR_BITS:
+    if options.cursor // SLOT_COUNT >> hash_index.CURSOR_BITS:
         return DECLINED
-    return _search(call, cursor, count, pattern, type_name, True)
+    return _search(call, options, NULL, with_values=False, replies_cursor=True)
 
 
 cdef Outcome keys(NativeCall call) except FAILED:
-    return _search(call, 0, INT64_MAX, call.argv[1], None, False)
+    cdef ScanOptions options = ScanOptions(0, INT64_MAX, call.argv[1], NULL)
+    return _search(call, options, NULL, with_values=False, replies_cursor=False)
+
+
+cdef Outcome hscan(NativeCall call) except FAILED:
+    cdef bint omits_values = call.argc % 2 == 0 and is_keyword(call.argv[call.argc - 1], b"novalues")
+    return _scan_members(call, HashValue, call.argc - omits_values, with_values=not omits_values)
+
+
+cdef Outcome sscan(NativeCall call) except FAILED:
+    return _scan_members(call, SetValue, call.argc, with_values=False)
+
+
+cdef Outcome _scan_members(NativeCall call, type kind, int end, bint with_values) except FAILED:
+    cdef ScanOptions options
+    found = call.find()
+    if type(found) is not kind or not _parse_scan(call, 2, end, &options):
+        return DECLINED
+    if options.type_name is not NULL or options.count > MAX_ELEMENTS:
+        return DECLINED
+    if _search(call, options, &(<TableMapping>found).data, with_values, replies_cursor=True) == DECLINED:
+        return DECLINED
+    call.count_read()
+    return DONE
 
 
 cdef Outcome _search(
-    NativeCall call, int64_t cursor, int64_t count, Slice pattern, bytes type_name, bint replies_cursor
+    NativeCall call, ScanOptions options, TableData* members, bint with_values, bint replies_cursor
 ) except FAILED:
-    cdef Search search = Search(NULL, NULL, call.now_ms, 0, 0, Buffer(NULL, 0, 0), False)
-    if call.db.hidden_bits:
+    """Without `members`, this searches the keys."""
+    cdef Search search = Search(NULL, NULL, call.now_ms, 0, 0, Buffer(NULL, 0, 0), False, with_values)
+    cdef int64_t cursor
+    if members is NULL and call.db.hidden_bits:
         return DECLINED
-    if not equals(pattern, literal(b"*")):
-        matcher = matcher_for(to_bytes(pattern))
+    if not equals(options.pattern, literal(b"*")):
+        matcher = matcher_for(to_bytes(options.pattern))
         if type(matcher) is not Automaton:
             return DECLINED
         search.pattern = <void*>matcher
-    if type_name is not None:
+    if options.type_name is not NULL:
+        type_name = to_bytes(options.type_name[0]).lower()
         classes = {kind for kind, record in VALUE_TYPES.items() if record.name.lower() == type_name}
         search.classes = <void*>classes
     try:
-        cursor = _visit_slots(call, &search, cursor, count)
+        if members is NULL:
+            cursor = _visit_slots(call, &search, options.cursor, options.count)
+        else:
+            cursor = _visit_members(members, &search, options.cursor, options.count)
         if search.needs_python:
             return DECLINED
         if replies_cursor:
@@ -84,6 +130,27 @@ cdef Outcome _search(
         return DONE
     finally:
         release(&search.keys)
+
+
+cdef int64_t _visit_members(TableData* members, Search* search, int64_t cursor, int64_t count) except -1:
+    """`TableMapping.scan`. Returns the next cursor."""
+    while True:
+        cursor = table.scan(members, cursor, count - search.visited, _visit_member, search)
+        if not cursor or search.visited >= count:
+            return cursor
+
+
+cdef int _visit_member(Text key, Text value, void* context) except -1:
+    cdef Search* search = <Search*>context
+    search.visited += 1
+    if search.pattern is not NULL and not _matches(<Automaton>search.pattern, key.slice):
+        return 0
+    search.needs_python |= search.keys.size + key.slice.size + value.slice.size > MAX_REPLY_BYTES
+    if not search.needs_python:
+        write_bulk(&search.keys, key.slice)
+        if search.with_values:
+            write_bulk(&search.keys, value.slice)
+        search.found += 1 + search.with_values
 
 
 cdef int64_t _visit_slots(NativeCall call, Search* search, int64_t cursor, int64_t count) except -1:
@@ -142,4 +209,6 @@ cdef inline uint64_t _reverse_bits(uint64_t position) noexcept:
 HANDLERS |= {
     "SCAN": handler(scan),
     "KEYS": handler(keys),
+    "HSCAN": handler(hscan),
+    "SSCAN": handler(sscan),
 }

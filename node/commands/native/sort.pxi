@@ -12,14 +12,14 @@ from shoal.node.commands.native.scores cimport parse_score
 from shoal.node.dataset.native.key_entry cimport Entry, is_due, record_access, value_of
 from shoal.node.dataset.native.key_table cimport Place, locate
 from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.dataset.native.table_values cimport HashValue, SetValue
 from shoal.node.resp.native.buffer cimport (
     Buffer, Slice, is_keyword, parse_integer, release, reserve, slice_of, to_bytes
 )
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null
 
-from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
+from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.lists import ListValue
-from shoal.node.dataset.types.sets import SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 
 

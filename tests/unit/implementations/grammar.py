@@ -237,6 +237,9 @@ BY_TYPE = {
     "generic": patterns_in("""
         DEL $key $key; UNLINK $key; EXISTS $key $key; EXPIRE $key $ttl; PEXPIRE $key $ttl; TTL $key;
         PEXPIRE $key $ttl $when; PEXPIREAT $key $time; PTTL $key; PERSIST $key; TYPE $key; RENAME $key $key;
+        COPY $key $key; COPY $key $key REPLACE; COPY $key $key $when; MEMORY USAGE {b}none SAMPLES $index;
+        HSCAN $hash 0 MATCH a COUNT 1000; HSCAN $hash 0 COUNT 1000 MATCH [b] NOVALUES; HSCAN $hash 0 $when;
+        SSCAN $set 0 MATCH [a] COUNT 1000; SSCAN $set 0 TYPE set;
         OBJECT IDLETIME $key; OBJECT FREQ $key; OBJECT ENCODING $key; PING; PING $value; ECHO $value;
         SELECT 0; TIME; DBSIZE;
         EXPIRE $key $ttl $when; EXPIREAT $key $time $when; PEXPIREAT $key $time $when;

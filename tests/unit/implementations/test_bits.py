@@ -45,3 +45,10 @@ def test_fields_at_their_limits(field):
         assert found[1:] == expected, operations
         if action == "INCRBY" or second >= 0:
             assert in_python == ["BITFIELD"]
+
+
+def test_a_read_beyond_the_end_finds_zeros():
+    client = World().client()
+    client("SETBIT", "k", 7, 1)
+    lines = "BITFIELD k INCRBY u8 0 2 GET u8 4 GET i8 900; STRLEN k; BITFIELD_RO none GET i5 3; EXISTS none"
+    assert run(client, lines) == ([[3, 48, 0], 1, [0], 0], [])

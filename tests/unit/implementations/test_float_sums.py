@@ -18,6 +18,7 @@ def test_running_sums_are_rounded_as_by_the_reference(command):
         total = b"0"
         for _ in range(60):
             whole, decimals = rng.randrange(10**digits), str(rng.getrandbits(70))[: rng.randrange(21)]
-            increment = f"{rng.choice('+-')}{whole}.{decimals}".encode()
+            exponent = rng.choice(["", "", "", "e-05", "E+3", "e-99"])
+            increment = f"{rng.choice('+-')}{whole}.{decimals}{exponent}".encode()
             total = add_as_long_double(parse_long_double(total), parse_long_double(increment))
             assert client(*command, increment) == total.decode()

@@ -1,4 +1,4 @@
-"""The compiled SCAN and KEYS give the replies of the Python handlers, so a scan may go back and forth."""
+"""The compiled scans and KEYS give the replies of the Python handlers, so a scan may go back and forth."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def both(client: Client, line: str) -> object:
     client.server.gates.has_monitors = True  # leaves every command to Python
     (reference,), also_in_python = run(client, line)
     client.server.gates.has_monitors = False
-    assert (in_python, also_in_python) == ([], line.split()[:1])
+    assert (in_python, [name.partition("|")[0] for name in also_in_python]) == ([], line.split()[:1])
     assert compiled == reference, line
     return compiled
 
@@ -64,3 +64,21 @@ def test_python_deletes_an_expired_key_that_matches():
     world.pass_time(5)
     assert run(client, "KEYS n*; DBSIZE")[0] == [["new"], 2]
     assert run(client, "SCAN 0; DBSIZE")[0] == [["0", ["new"]], 1]
+
+
+@pytest.mark.parametrize("size", [3, 700])
+@pytest.mark.parametrize(
+    "line", ["HSCAN h {}", "HSCAN h {} MATCH *1 novalues", "HSCAN h {} MATCH 1*", "SSCAN s {} MATCH ?*"]
+)
+def test_each_step_through_a_hash_or_set(line, size):
+    client, rng, cursor = World().client(), Random(1), None
+    client("HSET", "h", "", "v" * 999, *range(2 * size))
+    client("SADD", "s", *range(size))
+    while cursor != "0":
+        cursor, _ = both(client, line.format(f"{cursor or 0} COUNT {rng.choice([1, 10, 70, 400])}"))
+    both(client, line.format(rng.getrandbits(62)))
+
+
+@pytest.mark.parametrize("arguments", ["key:0", "key:1", "key:299 samples 0"])
+def test_the_memory_of_a_key(client, arguments):
+    both(client, f"MEMORY USAGE {arguments}")

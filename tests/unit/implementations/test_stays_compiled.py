@@ -462,6 +462,11 @@ def test_the_string_list_and_key_commands_that_libraries_send():
     assert (replies[-1], in_python) == (["0", ["b"]], [])
 
 
+def test_a_copy_and_a_sum_with_an_exponent():
+    lines = "HINCRBYFLOAT h f 5e-05; PEXPIRE h 9; COPY h c; COPY h c REPLACE; HDEL h f; HGET c f; PTTL c"
+    assert run(World().client(), lines) == (["0.00005", 1, 1, 1, 1, "0.00005", 9], [])
+
+
 def test_a_standalone_node_without_replicas_publishes_in_compiled_code():
     world = World()
     world.server.aof.record(AofMode.ON, recording=True)
