@@ -175,6 +175,7 @@ class NodeRuntime:
             self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
             self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
+            self.primary_connection.awaits_save = self._awaits_save
             self.plain_links = PlainLinks(self.reactor, certificates)
             self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
@@ -262,6 +263,9 @@ class NodeRuntime:
         self.config_saves = saves
         self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
         saves.replace_data_files = self._replace_data_files
+
+    def _awaits_save(self) -> bool:
+        return self.config_saves is not None and self.config_saves.must_be_durable
 
     def _replace_data_files(self) -> None:
         if self.server.config.appendonly:

@@ -67,8 +67,7 @@ class Replay:
         """`apply_compiled` for unparsed input outside of a transaction. The caller answers the GETACK."""
         if self.in_place is None or self._runner.monitors.sessions:
             return 0, [], None, 0
-        with Replaying(self._keyspace):
-            applied = self.in_place(session, data, start)
+        applied = self.in_place(session, data, start)
         if self._runner.ready_keys:
             self._runner.serve_blocked()
         return applied

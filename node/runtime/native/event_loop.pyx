@@ -20,6 +20,7 @@ from posix.uio cimport iovec, writev
 from shoal.node.resp.native.buffer cimport Slice, slice_of, to_bytes
 from shoal.node.runtime.native.acceptor cimport Acceptor
 from shoal.node.runtime.native.poller cimport LINGER_NS, Poller, is_readable
+from shoal.node.runtime.native.quick_stream cimport CLOSED, QuickStream
 from shoal.node.runtime.native.quick_writes cimport QuickWrites
 from shoal.node.runtime.native.system cimport EPOLLOUT, recv, send
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
@@ -59,9 +60,10 @@ cdef enum:
 cdef class EventLoop:
     """The compiled counterpart of `Reactor.turn` and the loop around it."""
 
-    cdef object _reactor, _server
+    cdef object _reactor, _server, _first_expiry_ms
     cdef NativeInput _input
     cdef QuickWrites _quick_writes
+    cdef QuickStream _quick_stream
     cdef dict _connections, _by_session, _callbacks
     cdef list _outgoing, _closing
     cdef set _busy
@@ -89,8 +91,9 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._callbacks = reactor.callbacks
+        self._callbacks, self._first_expiry_ms = reactor.callbacks, reactor.server.active_expiry.latest_ms
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
+        self._quick_stream = QuickStream(reactor.server, reactor.node, native_input.dispatcher)
         self._acceptor, self._closing = Acceptor(reactor), reactor.server.closing
         native_input.on_publish = self.publish
         if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
@@ -146,11 +149,18 @@ cdef class EventLoop:
         """How long no job needs a turn. If one does now, the next turn is a full one, and starts at once.
 
         A compiled handler can only add an expiry, so an answer holds for the pause between two expire cycles.
+        After that, only this one job is asked.
         """
-        cdef int64_t until_ns = min(self._job_at_ns, self._asked_at_ns + EXPIRE_EVERY_NS)
-        if self._asked_at_ns == UNKNOWN or now_ns >= min(until_ns, self._asked_at_ns + EXPIRE_EVERY_NS // 2):
-            until_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000
-            self._job_at_ns, self._asked_at_ns = until_ns, now_ns
+        cdef bint must_ask = self._asked_at_ns == UNKNOWN or now_ns >= self._job_at_ns
+        if not must_ask and now_ns >= self._asked_at_ns + EXPIRE_EVERY_NS // 2:
+            must_ask = self._first_expiry_ms() <= (self._job_at_ns + self._steady_ahead_ns) // 1_000_000
+            self._asked_at_ns = now_ns
+        if must_ask:
+            self._job_at_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000
+            self._asked_at_ns = now_ns
+        cdef int64_t until_ns = self._job_at_ns
+        if self._asked_at_ns != now_ns:
+            until_ns = min(until_ns, self._asked_at_ns + EXPIRE_EVERY_NS)
         if until_ns == now_ns:
             self._needs_full_turn = self._wants_turn = True
         return until_ns - now_ns
@@ -208,7 +218,8 @@ cdef class EventLoop:
         self._input.publish()
 
     def publish(self):
-        """Add the counters of the quick turns to the statistics."""
+        """Add the counters of the quick turns to the statistics, and stop reading the primary directly."""
+        self._quick_stream.fd = CLOSED
         statistics = self._server.statistics
         if self._total_ns:
             statistics.turns += self._quick_turns
@@ -264,10 +275,17 @@ cdef class EventLoop:
 
     cdef int _call_back(self, int fd) except -1:
         self._run_reads()
+        if self._quick_stream.reads(fd) and not self._needs_full_turn:
+            if not self._quick_stream.read():
+                self._prepare_for_python()
+            return 0
         self._input.publish()
-        if not ((on_ready := self._callbacks.get(fd)) and on_ready()):
+        outcome = (on_ready := self._callbacks.get(fd)) and on_ready()
+        if not outcome:
             self._needs_full_turn = True
-        self._input.dispatcher.has_called_python = True
+        elif outcome is not True:
+            self._quick_stream.open(fd, outcome)
+        self._input.dispatcher.may_have_left_work = True
 
     cdef int _read_through(self, connection) except -1:
         """Read from a connection that decodes its input, as TLS does."""
@@ -320,7 +338,7 @@ cdef class EventLoop:
 
     cdef int _send_replies(self) except -1:
         outgoing = self._outgoing[:]
-        self._outgoing.clear()
+        del self._outgoing[:]
         for session in outgoing:
             if not self._send_at_once(session) and not self._reactor.send(session):
                 self._needs_full_turn = True

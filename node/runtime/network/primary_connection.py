@@ -7,6 +7,7 @@ import os
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 import trio
 
@@ -24,6 +25,15 @@ READ_SIZE = 64 * 1024
 """The most that one turn applies: a few milliseconds of work."""
 MIN_NETWORK_TIMEOUT_MS = 2000
 """Enough for a few retransmissions, however short the node timeout is."""
+
+
+class SteadyStream(NamedTuple):
+    """What `native/quick_stream.pyx` needs to take over the next reads."""
+
+    link: PrimaryLink
+    sock: socket.socket
+    end: Callable[..., None]
+    """Reports the end of the connection, and its error if there is one."""
 
 
 class PrimaryConnection:
@@ -46,6 +56,8 @@ class PrimaryConnection:
         self._sockets: dict[int, socket.socket] = {}
         self.unreachable_ports: set[int] = set()
         """The ports of the nodes behind a simulated partition."""
+        self.awaits_save: Callable[[], bool] = lambda: False
+        """Whether an acknowledgment must wait for nodes.conf."""
 
     # --- effects -----------------------------------------------------------------------------------
 
@@ -134,7 +146,11 @@ class PrimaryConnection:
         has_ended = self._system.Event()
         errors: list[OSError] = []
 
-        def read() -> bool:
+        def end(*reasons: OSError) -> None:
+            errors.extend(reasons)
+            has_ended.set()
+
+        def read() -> bool | SteadyStream:
             if link not in self._scopes or has_ended.is_set():
                 return False
             try:
@@ -142,11 +158,16 @@ class PrimaryConnection:
             except BlockingIOError:
                 return True
             except OSError as error:
-                errors.append(error)
-                data = b""
+                end(error)
+                return False
             if not data:
-                has_ended.set()
-            return bool(data) and self._apply(link, data)
+                end()
+                return False
+            primary_link = self.server.replication.link_by_id(link)
+            if primary_link is None or not self._apply(primary_link, data):
+                return False
+            is_steady = primary_link.link_id == link and not self.awaits_save()
+            return SteadyStream(primary_link, sock, end) if is_steady else True
 
         self._reactor.register(sock, read)
         try:
@@ -156,10 +177,10 @@ class PrimaryConnection:
         if errors:
             raise errors[0]
 
-    def _apply(self, link: int, data: bytes) -> bool:
+    def _apply(self, primary_link: PrimaryLink, data: bytes) -> bool:
         """Returns whether this has left nothing for the end of the turn but output."""
-        primary_link, had_effects = self.server.replication.link_by_id(link), bool(self.server.effects)
-        if primary_link is None or not primary_link.received(data) or had_effects:
+        had_effects = bool(self.server.effects)
+        if not primary_link.received(data) or had_effects:
             return False
         if self.server.effects:
             self._reactor.node.perform_effects()  # the AOF, then the acknowledgment

@@ -93,7 +93,7 @@ class Reactor:
         self.connections: dict[int, Connection] = {}
         """By file descriptor."""
         self.by_session: dict[int, Connection] = {}
-        self.callbacks: dict[int, Callable[[], bool | None]] = {}
+        self.callbacks: dict[int, Callable[[], object]] = {}
         """The callbacks of sockets that are not clients, by file descriptor."""
         self.client_listeners: set[int] = set()
         """Those of these sockets on which the compiled loop may accept clients itself."""
@@ -339,10 +339,11 @@ class Reactor:
 
     # --- sockets that are not clients --------------------------------------------------------------
 
-    def register(self, sock: socket.socket, on_ready: Callable[[], bool | None]) -> None:
+    def register(self, sock: socket.socket, on_ready: Callable[[], object]) -> None:
         """Call `on_ready` within a turn whenever the socket is readable or closed.
 
-        It returns True if the turn may stay a quick one.
+        It returns True if it has done no more than compiled handlers do, so that the turn may stay quick.
+        A `SteadyStream` means the same, and lets the compiled loop read on by itself.
         """
         self.callbacks[sock.fileno()] = on_ready
         self.epoll.register(sock.fileno(), READABLE)

@@ -16,7 +16,7 @@ cdef class NativeInput:
     cdef readonly object replay_in_place
     cdef object on_publish  # the runtime may set a function that publishes its own counters
 
-    cdef object _context, _input, _reference, _client_limits
+    cdef object _context, _input, _reference, _client_limits, _client_eviction
     cdef set _active
     cdef NativeTransactions _transactions
     cdef Acknowledgments _acknowledgments

@@ -55,10 +55,11 @@ cdef class NativeInput:
         self._context, self._input = server.context, server.input
         self._active = server.context.active_clients.sessions
         self._reference, self._client_limits = server.dispatcher, server.client_limits
+        self._client_eviction = server.client_eviction
         self.dispatcher = NativeDispatcher(server.context, server.table, server.runner, server.acl)
         self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts, server.effects)
         self._transactions = NativeTransactions(server.config, self.dispatcher, self.scripts)
-        self.replay_in_place = StreamInput(self.dispatcher, self._transactions).run
+        self.replay_in_place = StreamInput(self.dispatcher, self._transactions, server.aof).run
         self._acknowledgments = Acknowledgments(server, self.dispatcher)
 
     def forward_to(self, acl, forwarding, is_simple):
@@ -138,8 +139,9 @@ cdef class NativeInput:
             self.publish()
             self._input.keep(session, to_bytes(rest), must_wait=is_over)
         elif load(session, WATCHED) or load(session, TRANSACTION) is not None or share.may_have_grown:
-            self._input.measure(session)  # it may have grown
-            self.dispatcher.may_have_left_work = True
+            if self._client_eviction.limit:
+                self._input.measure(session)  # it may have grown
+                self.dispatcher.may_have_left_work = True
         elif load(session, CLOSING):  # that may have left an effect
             self.dispatcher.has_called_python = True
 

@@ -4,6 +4,7 @@ cimport cython
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.string cimport memcmp
 
+from shoal.node.dataset.native.keyspace_state cimport KeyspaceState
 from shoal.node.resp.native.buffer cimport Slice, literal, to_bytes
 from shoal.node.server.native.commands cimport MULTI, Command
 from shoal.node.server.native.dispatch cimport NativeDispatcher
@@ -18,12 +19,21 @@ cdef enum:
 cdef class StreamInput:
     cdef NativeDispatcher _dispatcher
     cdef NativeTransactions _transactions
+    cdef object _aof
 
-    def __cinit__(self, NativeDispatcher dispatcher not None, NativeTransactions transactions not None):
-        self._dispatcher, self._transactions = dispatcher, transactions
+    def __cinit__(self, NativeDispatcher dispatcher not None, NativeTransactions transactions not None, aof):
+        self._dispatcher, self._transactions, self._aof = dispatcher, transactions, aof
 
     def run(self, session, bytes data not None, Py_ssize_t start):
         """See `Replay.apply_in_place`."""
+        cdef KeyspaceState keyspace = self._dispatcher._keyspace
+        was_replaying, keyspace.is_replaying = keyspace.is_replaying, True
+        try:
+            return self._run(session, data, start)
+        finally:
+            keyspace.is_replaying = was_replaying
+
+    cdef tuple _run(self, session, bytes data, Py_ssize_t start):
         cdef NativeDispatcher dispatcher = self._dispatcher
         if not 0 <= start <= len(data):
             raise ValueError("the start is outside of the data")
@@ -33,6 +43,8 @@ cdef class StreamInput:
         if command is None:
             return 0, [], None, 0
         dispatcher.enter(session, &share)
+        if not (self._aof.is_recording or dispatcher.writes.is_exporting):
+            dispatcher.call.is_propagating = False  # the backlog gets the primary's own bytes
         if command.kind == MULTI:
             self._transactions.run(session, &share)
         elif command.run is not NULL:

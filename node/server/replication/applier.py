@@ -15,7 +15,7 @@ from shoal.node.replication.stream import (
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
-from shoal.node.server.replay import Replay
+from shoal.node.server.replay import Applied, Replay
 from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.failed_writes import INTERNAL_ERROR
@@ -70,18 +70,19 @@ class ReplicationApplier:
         )
         self.cursor.session.db = context.keyspace.databases[database_index]
 
-    def apply(self, data: bytes) -> bool:
+    def apply(self, data: bytes, begun: Applied | None = None) -> bool:
         """Run the commands that `data` completes, then forward exactly their bytes.
 
         A transaction counts only after its EXEC. Otherwise a node that is promoted in the middle of one would
         claim an offset that includes commands it never applied.
 
+        `begun` is the result of `Replay.apply_in_place`, if the caller has run that on the start of `data`.
         Returns whether there were only commands on keys and requests for an acknowledgment.
         """
         cursor, is_at_boundary = self.cursor, not self._raw
         self._raw += data
         if IS_COMPILED and is_at_boundary and not cursor.session.parser.error:
-            if not self._run_in_place(data):
+            if not self._run_in_place(data, begun):
                 return False
             if cursor.position == len(data):
                 self._end_batch()
@@ -91,11 +92,12 @@ class ReplicationApplier:
         self._run_waiting()
         return False
 
-    def _run_in_place(self, data: bytes) -> bool:
+    def _run_in_place(self, data: bytes, begun: Applied | None) -> bool:
         """Run the leading commands that need not be parsed first. Returns False if replication stops."""
         cursor = self.cursor
         while (start := cursor.position) < len(data):
-            size, errors, request, request_size = self._replay.apply_in_place(cursor.session, data, start)
+            applied, begun = begun or self._replay.apply_in_place(cursor.session, data, start), None
+            size, errors, request, request_size = applied
             cursor.position = cursor.committed = start + size
             if errors and self._must_stop_at(errors, [b"EXEC"], start):  # only a transaction has errors
                 return False

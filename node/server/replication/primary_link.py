@@ -28,7 +28,7 @@ from shoal.node.replication.timeline import STAMP
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.versions import VALKEY_VERSION
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.replay import Replay
+from shoal.node.server.replay import Applied, Replay
 from shoal.node.server.replication.applier import ReplicationApplier
 from shoal.node.server.replication.failover import CoordinatedFailover, FailoverState
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
@@ -221,8 +221,7 @@ class PrimaryLink:
 
     def received(self, data: bytes) -> bool:
         """Handle input from the primary. Returns whether it has only changed keys and asked for ACKs."""
-        self._context.statistics.replication_input_bytes += len(data)
-        self._last_input_ms = self.session.last_seen_ms = self._context.keyspace.steady_ms
+        self._count_input(len(data))
         if self._held or self._is_keeping or self._must_hold():
             self._held += data
             self.catch_up()
@@ -234,6 +233,17 @@ class PrimaryLink:
         else:
             self._feed(data)
         return False
+
+    def _count_input(self, size: int) -> None:
+        self._context.statistics.replication_input_bytes += size
+        self._last_input_ms = self._applier.cursor.session.last_seen_ms = self._context.keyspace.steady_ms
+
+    def received_directly(self, size: int, rest: bytes = b"", begun: Applied | None = None) -> None:
+        """Count a read of `runtime/native/quick_stream.pyx`, and apply what that has left of it."""
+        self._count_input(size)
+        self.last_seen_ms = self._last_input_ms
+        if rest:
+            self._applier.apply(rest, begun)
 
     def catch_up(self) -> None:
         """Process the held input, if that is allowed now."""
@@ -450,13 +460,16 @@ class PrimaryLink:
             self._markers.apply(request)
         self.acknowledge()
 
+    def confirmation(self) -> tuple[bytes, ...]:
+        """See `MarkerLog.acknowledgment`."""
+        return () if self._term is None else self._markers.acknowledgment(self._term)
+
     def acknowledge(self) -> None:
         """Send REPLCONF ACK. This happens every second, and on GETACK."""
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         fsynced = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
-        marker = () if self._term is None else self._markers.acknowledgment(self._term)
-        effects = self._context.effects
+        marker, effects = self.confirmation(), self._context.effects
         if effects and effects[-1] is self._last_ack:  # one read may bring several requests
             effects.pop()
         self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *fsynced, *marker)))
