@@ -356,8 +356,8 @@ cdef class NativeDispatcher:
         if self._is_replay:  # `Replay` serves them, because they must not see expired keys
             self.is_share_over = True
             return 0
+        self.queue_replies()  # they leave before those of the served clients, and before invalidations
         if self.tracker is not None:
-            self.queue_replies()  # invalidations may follow
             self._tracking.running = None
         self.has_called_python |= self._waiters.serve()
         if self.tracker is not None:

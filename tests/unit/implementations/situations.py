@@ -416,6 +416,12 @@ class PlainTransactions(PlainClients):
 
     evidence = ("QUEUED", "EXECABORT", "user_script")
 
+    def _begin_round(self) -> None:
+        """A client could read the slow log, which differs. See `statistics`."""
+        super()._begin_round()
+        for node in self.cluster.nodes:
+            self.tell(node, "CONFIG SET slowlog-log-slower-than 10000")
+
     def traffic(self, steps: int) -> Iterator[Outcome]:
         for _ in range(4 * steps):
             client = self.rng.randrange(len(self._clients))

@@ -127,3 +127,11 @@ def test_the_waking_client_goes_on_with_its_own_permissions():
     client, waiting = user_of(world, "+@all ~k"), world.client()
     waiting.send(encoded("BLPOP k 0"))
     assert run(client, "RPUSH k a; GET secret") == ([1, NO_KEY], [])
+
+
+def test_the_waking_client_gets_its_reply_first():
+    world = World()
+    client, waiting = world.client(), world.client()
+    waiting.send(encoded("BLPOP k 0"))
+    world.server.receive(client.session, encoded("RPUSH k a"))
+    assert world.server.outgoing == [client.session, waiting.session]
