@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from itertools import cycle
 from statistics import median
+from time import perf_counter
 
 import hiredis
 
@@ -87,14 +88,19 @@ def compare_with_wait(shards: Mapping[str, Server], durable: Server, options: Na
     table = Table("The primary's CPU µs per confirmed SET", options.servers, ".1f", reference=REFERENCE)
     for clients, requests in ((50, options.requests), (1, options.requests // LONE_CLIENT_SHARE)):
         rounds: dict[str, list[float]] = {name: [] for name in (*shards, "durable")}
+        rates: dict[str, list[float]] = {name: [] for name in rounds}
         for _ in range(options.rounds):
             for name, server in (*shards.items(), ("durable", durable)):
+                began = perf_counter()
                 rounds[name].append(cpu_us(server, clients, requests, waits=server is not durable))
+                rates[name].append(requests / (perf_counter() - began))
         costs = {name: median(rounds[name]) for name in shards}
         load = f"{clients} clients" if clients > 1 else "one client"
         table.add(f"WAIT, {load}", costs)
         costs[options.servers[0]] = median(rounds["durable"])
         table.add(f"Durable mode against WAIT, {load}", costs, at_most=MAX_CPU)
+    lone = ", ".join(f"{name} {median(figures):,.0f}" for name, figures in rates.items())
+    print(f"\nConfirmed SETs per second of one client: {lone}")
     return table
 
 

@@ -18,7 +18,7 @@ from tests.bench.report import Table, argument_parser, exit_status, parse_option
 from tests.bench.servers import NEWEST_SERVERS, Server, all_started
 
 REFERENCE = "redis88"
-TARGET = 1.1
+TARGET = 1.05
 """The maximum CPU time per job or request, as a multiple of that of Redis 8.8."""
 
 

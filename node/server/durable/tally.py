@@ -1,5 +1,8 @@
 # cython: annotation_typing=False
-"""The part of `Confirmations` that runs in every turn. It is compiled with `native/tally.pxd`."""
+"""The part of `Confirmations` that runs in every turn. It is compiled with `native/tally.pxd`.
+
+It names its helpers by their class, because otherwise each call would look for an override.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +34,12 @@ class Tally:
         """Record that the runtime has sent the next marker by itself, with the last term and members."""
         last = self._marker
         assert last is not None
-        self._stream.marker = self._next_marker(last.term, last.shard, last.members)
+        self._stream.marker = Tally._next_marker(self, last.term, last.shard, last.members)
 
     def _next_marker(self, term: Term, shard: str, members: tuple[Members, ...]) -> Marker:
         self.sequence += 1
         self._marker = marker = tuple.__new__(Marker, (self.sequence, term, shard, members))  # no Python call
-        self._start_waiting(self.sequence)
+        Tally._start_waiting(self, self.sequence)
         return marker
 
     def _start_waiting(self, sequence: int) -> None:
@@ -70,9 +73,9 @@ class Tally:
 
     def _is_confirmed(self, marker: Marker, sequence: int) -> bool:
         """A shard that is too small may still change its members, but confirms no write."""
-        holders = self._holders(marker, sequence)
+        holders = Tally._holders(self, marker, sequence)
         is_enough = len(marker.members[-1].ids & holders) > self._config.cluster_durable_replicas
-        return is_enough and self._is_quorum(marker, holders)
+        return is_enough and Tally._is_quorum(self, marker, holders)
 
     def _is_quorum(self, marker: Marker, holders: AbstractSet[str]) -> bool:
         for members in marker.members:
