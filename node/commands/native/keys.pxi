@@ -1,10 +1,13 @@
-"""DEL, EXISTS, TYPE, RENAME, COPY, MEMORY USAGE, EXPIRE, TTL and their variants."""
+"""DEL, EXISTS, TYPE, RENAME, COPY, MEMORY USAGE, OBJECT ENCODING, EXPIRE, TTL and their variants."""
 
 from libc.stdint cimport INT64_MAX, uint64_t
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, Outcome, handler
+from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, MAX_ELEMENTS, Outcome, handler
+from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, counted_bytes, expiry_of, object_of, value_of
 from shoal.node.dataset.native.key_table cimport write_expiry
+from shoal.node.dataset.native.table_layout cimport TableData, Text
+from shoal.node.dataset.native.table_values cimport HashValue
 from shoal.node.resp.native.buffer cimport Slice, append, equals, is_keyword, literal, parse_integer, slice_of
 from shoal.node.resp.native.writer cimport (
     write_array, write_bulk, write_bulk_integer, write_integer, write_ok
@@ -106,6 +109,27 @@ cdef Outcome memory_usage(NativeCall call) except FAILED:
         return DECLINED
     write_integer(&call.reply, counted_bytes(call.place.entry))
     return DONE
+
+
+cdef Outcome object_encoding(NativeCall call) except FAILED:
+    """Handles a small hash, for which Python makes an object of every field and value."""
+    if type(found := call.find_at(2)) is not HashValue:
+        return DECLINED
+    cdef TableData* fields = &(<HashValue>found).data
+    limits = call.session.encoding_limits
+    if table.size(fields) > MAX_ELEMENTS or table.size(fields) > limits.hash_max_listpack_entries:
+        return DECLINED
+    cdef Py_ssize_t longest = 0
+    cdef int64_t cursor = 0
+    while cursor := table.scan(fields, cursor, table.BATCH_SIZE, _note_longest, &longest):
+        pass
+    cdef bytes name = b"listpack" if longest <= limits.hash_max_listpack_value else b"hashtable"
+    write_bulk(&call.reply, slice_of(name))
+    return DONE
+
+
+cdef int _note_longest(Text key, Text value, void* longest) except -1:
+    (<Py_ssize_t*>longest)[0] = max((<Py_ssize_t*>longest)[0], key.slice.size, value.slice.size)
 
 
 cdef object _find_source(NativeCall call):
@@ -290,6 +314,7 @@ HANDLERS |= {
     "TOUCH": handler(touch),
     "TYPE": handler(type_),
     "MEMORY|USAGE": handler(memory_usage),
+    "OBJECT|ENCODING": handler(object_encoding),
     "COPY": handler(copy),
     "RENAME": handler(rename),
     "PERSIST": handler(persist),

@@ -82,3 +82,11 @@ def test_each_step_through_a_hash_or_set(line, size):
 @pytest.mark.parametrize("arguments", ["key:0", "key:1", "key:299 samples 0"])
 def test_the_memory_of_a_key(client, arguments):
     both(client, f"MEMORY USAGE {arguments}")
+
+
+@pytest.mark.parametrize("size", [1, 500])
+@pytest.mark.parametrize("pair", [("f" * 64, "v" * 64), ("f" * 65, ""), ("f", "v" * 65), ("f", "v" * 9999)])
+def test_the_encoding_of_a_hash(size, pair):
+    client = World().client()
+    client("HSET", "h", *range(2 * size), *pair)
+    both(client, "OBJECT ENCODING h")
