@@ -72,7 +72,7 @@ HOT_MODULES = """
 """
 # These run rarely, or spend their time in calls to Python.
 COLD_MODULES = """
-    acceptor array_elements arrays block_timeouts blocked_clients class_attributes expiry_heap field_expiries
+    acceptor array_elements arrays block_timeouts blocked_clients class_attributes
     keyspace_state library lua marking_loops meter script_run stream_node_loops stream_producer_loops
     stream_radix_tree table_values
 """

@@ -20,8 +20,6 @@ UTILITIES = "cython_utilities"
 OTHER_PYTHON_SOURCES = {
     "commands/native/array_elements": "commands/array/elements.py",
     "dataset/native/arrays": "dataset/types/arrays.py",
-    "dataset/native/expiry_heap": "dataset/structures/expiry_heap.py",
-    "dataset/native/field_expiries": "dataset/structures/field_expiries.py",
     "dataset/native/key_access": "dataset/key_access.py",
     "dataset/native/key_filters": "dataset/key_filters.py",
     "dataset/native/keyspace_state": "dataset/keyspace_state.py",

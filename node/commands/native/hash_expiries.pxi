@@ -6,11 +6,11 @@ from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, NativeCall, Outcome, handler
 )
 from shoal.node.commands.native.hash_fields cimport (
-    expiries_of, expiry_of, fields_in, remove_expiry, skip_expiry_index, write_values
+    expiries_of, expiry_of, fields_in, has_expiries, remove_expiry, skip_expiry_index, write_values
 )
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.tables cimport finish_read, finish_write
-from shoal.node.dataset.native cimport table
+from shoal.node.dataset.native cimport expiry_table, table
 from shoal.node.dataset.native.table_layout cimport TableData, borrow
 from shoal.node.dataset.native.table_values cimport ExpiringHash, HashValue
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer, to_bytes
@@ -60,10 +60,10 @@ cdef int64_t _parse_time_option(NativeCall call, int position) noexcept:
 # --- setting and removing expiries -----------------------------------------------------------------------
 
 
-cdef int _set_expiry(NativeCall call, HashValue value, Slice field, at_ms) except -1:
+cdef int _set_expiry(NativeCall call, HashValue value, Slice field, int64_t at_ms) except -1:
     if type(value) is not ExpiringHash:
         value.expiring()
-    if expiries_of(value).set(to_bytes(field), at_ms):
+    if expiry_table.put(expiries_of(value), field, at_ms):
         watch_fields(call.db, to_bytes(call.argv[1]), value)
         call.refresh()
 
@@ -280,7 +280,7 @@ cdef int _propagate_hsetex(NativeCall call, HashValue value, int64_t at_ms, int 
         write_bulk(&call.propagated, literal(b"PXAT"))
         write_bulk_integer(&call.propagated, at_ms)
         _propagate_rest(call, first, 2)
-    elif not (type(value) is ExpiringHash and expiries_of(value).at):
+    elif not has_expiries(value):
         _begin_command(call, b"HSET", call.argc - first)
         _propagate_rest(call, first, 0)
 

@@ -1,9 +1,11 @@
 # What the commands on hashes share. A hash with an expired field is left to Python.
 
+from libc.stdint cimport int64_t
+
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES, NativeCall
 from shoal.node.commands.native.tables cimport Listing, list_string
-from shoal.node.dataset.native cimport table
-from shoal.node.dataset.native.field_expiries cimport FieldExpiries
+from shoal.node.dataset.native cimport expiry_table, table
+from shoal.node.dataset.native.expiry_table cimport NO_TIME, ExpiryTable
 from shoal.node.dataset.native.table_layout cimport Digits, TableData, Text
 from shoal.node.dataset.native.table_values cimport ExpiringHash, HashValue
 from shoal.node.resp.native.buffer cimport Slice, to_bytes
@@ -15,7 +17,7 @@ cdef inline TableData* fields_in(NativeCall call, found, TableData* if_missing) 
     if found is None:
         return if_missing
     if type(found) is ExpiringHash:
-        if not call.ignores_expiry and expiries_of(found).has_due(call.now_ms):
+        if not call.ignores_expiry and 0 <= expiry_table.earliest(expiries_of(found)) <= call.now_ms:
             return NULL
     elif type(found) is not HashValue:
         return NULL
@@ -37,22 +39,27 @@ cdef inline bint write_values(NativeCall call, TableData* fields, int first) exc
     return listing.room >= 0
 
 
-cdef inline FieldExpiries expiries_of(found):
-    """`found` must be an `ExpiringHash`."""
-    return <FieldExpiries?>(<HashValue>found).expiries
+cdef inline ExpiryTable* expiries_of(found) noexcept:
+    """`found` must be a hash."""
+    return &(<HashValue>found).times
+
+
+cdef inline bint has_expiries(found) noexcept:
+    return type(found) is ExpiringHash and expiry_table.size(expiries_of(found)) > 0
 
 
 cdef inline object expiry_of(found, Slice field):
     """In Unix milliseconds, or None."""
-    return expiries_of(found).at.get(to_bytes(field)) if type(found) is ExpiringHash else None
+    cdef int64_t at_ms = expiry_table.find(expiries_of(found), field) if has_expiries(found) else NO_TIME
+    return None if at_ms == NO_TIME else at_ms
 
 
 cdef inline bint remove_expiry(found, Slice field) except -1:
-    return type(found) is ExpiringHash and expiries_of(found).discard(to_bytes(field))
+    return type(found) is ExpiringHash and expiry_table.discard(expiries_of(found), field)
 
 
 cdef inline int skip_expiry_index(NativeCall call, found) except -1:
     """Call this after a change. `Indexes` keeps `ignored_events` only while no other index has hashes."""
-    if type(found) is ExpiringHash and expiries_of(found).at and "hincrby" in call.db.indexes.ignored_events:
+    if has_expiries(found) and "hincrby" in call.db.indexes.ignored_events:
         call.to_index.clear()
     return 0

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence, Set
 from math import inf
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
@@ -23,6 +23,10 @@ from shoal.node.dataset.keyspace_state import KeyspaceState
 from shoal.node.dataset.observers import Change, KeyIndex
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.values import Value
+from shoal.node.implementation import IS_COMPILED
+
+if IS_COMPILED:
+    from shoal.node.dataset.native.expiry_table import FieldExpiries
 
 
 class ExpiringHashes(ExpiryIndex, KeyIndex):
@@ -34,13 +38,19 @@ class ExpiringHashes(ExpiryIndex, KeyIndex):
     """They set no expiry. Compiled handlers also skip the index unless they set an earlier one: the listed
     time is then at worst too early, and is corrected when it comes. So refreshing a TTL costs nothing here.
     """
+    if IS_COMPILED and not TYPE_CHECKING:
+        heap_class = FieldExpiries  # a fifth of the memory; it lacks only what `due` and `random_keys` need
+
+        def pieces(self) -> list[object]:
+            """With a common hash tag, one heap has all keys."""
+            return [heap.pieces for heap in super().pieces()]
 
     def put(self, key: bytes, value: Value) -> None:
         assert isinstance(value, ExpiringHash)
         slot, next_ms = key_slot(key), value.expiries.next_ms()
         if next_ms is None:
             self.discard(slot, key)
-        elif self.group_table(slot).get(key) != next_ms:
+        else:
             self.set(slot, key, next_ms)
 
     def remove(self, key: bytes) -> None:

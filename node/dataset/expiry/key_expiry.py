@@ -35,6 +35,7 @@ class ExpiryIndex:
     """Maps keys to their expiry in Unix milliseconds and finds the earliest."""
 
     __slots__ = ("_order", "_paused", "count", "heaps")
+    heap_class = ExpiryHeap
 
     def __init__(self) -> None:
         self.count = 0
@@ -62,9 +63,11 @@ class ExpiryIndex:
         group = slot >> GROUP_SHIFT
         heap = self.heaps[group]
         if heap is None:
-            heap = self.heaps[group] = ExpiryHeap()
-        self.count += key not in heap.at
-        if heap.set(key, at_ms) and group not in self._paused:
+            heap = self.heaps[group] = self.heap_class()
+        before = len(at := heap.at)
+        is_earliest = heap.set(key, at_ms)
+        self.count += len(at) - before
+        if is_earliest and group not in self._paused:
             heappush(self._order, (at_ms, group))
             if len(self._order) > ORDER_LIMIT:
                 self._rebuild_order()
@@ -130,6 +133,10 @@ class ExpiryIndex:
         heaps = [heap for heap in self.heaps if heap is not None]
         chosen = rng.choices(heaps, [len(heap.at) for heap in heaps], k=count)
         return [name for heap in chosen for name in heap.random_names(rng, 1)]
+
+    def pieces(self) -> list[object]:
+        """See `KeyIndex.pieces`."""
+        return [heap for heap in self.heaps if heap is not None]
 
     def check(self) -> None:
         """Check that the heap of groups finds the earliest expiry."""

@@ -1,3 +1,4 @@
+from shoal.node.dataset.native.expiry_table cimport ExpiryTable
 from shoal.node.dataset.native.table_mapping cimport TableMapping
 
 
@@ -6,7 +7,7 @@ cdef class SetValue(TableMapping):
 
 
 cdef class HashValue(TableMapping):
-    cdef public object expiries  # None unless this is an ExpiringHash
+    cdef ExpiryTable times  # empty unless this is an ExpiringHash
 
 
 cdef class ExpiringHash(HashValue):

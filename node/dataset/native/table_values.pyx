@@ -4,8 +4,8 @@ cimport cython
 from cpython.object cimport PyTypeObject
 from cpython.ref cimport Py_INCREF
 
-from shoal.node.dataset.native cimport table
-from shoal.node.dataset.native.field_expiries cimport FieldExpiries
+from shoal.node.dataset.native cimport expiry_table, table
+from shoal.node.dataset.native.expiry_table cimport FieldExpiries
 from shoal.node.dataset.native.table_mapping cimport (
     KEYS_AND_VALUES, VALUES, iterate, put_object, share_interpreter
 )
@@ -16,6 +16,9 @@ from shoal.node.dataset.structures.invariants import ensure
 
 cdef extern from "Python.h":
     void Py_SET_TYPE(object instance, PyTypeObject* kind)
+
+cdef enum:
+    LISTED_BYTES = 48  # a short key in `ExpiringHashes`
 
 
 @cython.no_gc
@@ -36,6 +39,18 @@ cdef class HashValue(TableMapping):
     def __cinit__(self):
         self.data.has_values = True
 
+    def __dealloc__(self):
+        expiry_table.release(&self.times)
+
+    @property
+    def expiries(self):
+        return expiry_table.view(self, &self.times) if isinstance(self, ExpiringHash) else None
+
+    @expiries.setter
+    def expiries(self, FieldExpiries expiries not None):
+        cdef FieldExpiries other = expiries.copy()
+        self.times, other.own = other.own, self.times
+
     def replace(self, field, content):
         return put_object(self, field, content, 0)
 
@@ -45,7 +60,7 @@ cdef class HashValue(TableMapping):
             raise ValueError("the last field has no value")
         for index in range(count):
             added += put_object(self, words[2 * index], words[2 * index + 1], count - index - 1)
-            if self.expiries is not None:
+            if expiry_table.size(&self.times):
                 self.expiries.discard(words[2 * index])
             share_interpreter(index + 1)
         return added
@@ -62,7 +77,6 @@ cdef class HashValue(TableMapping):
 
     def expiring(self):
         if type(self) is HashValue:
-            self.expiries = FieldExpiries()
             # Extension types forbid assigning to `__class__`. These two have the same layout, so it is safe.
             Py_INCREF(ExpiringHash)
             Py_SET_TYPE(self, <PyTypeObject*>ExpiringHash)
@@ -71,9 +85,6 @@ cdef class HashValue(TableMapping):
 
 @cython.no_gc
 cdef class ExpiringHash(HashValue):
-    def __cinit__(self):
-        self.expiries = FieldExpiries()
-
     def put(self, key, value):
         is_new = put_object(self, key, value, 0)
         self.expiries.discard(key)
@@ -85,7 +96,7 @@ cdef class ExpiringHash(HashValue):
         return existed
 
     def clear(self):
-        self.expiries = FieldExpiries()
+        expiry_table.release(&self.times)
         TableMapping.clear(self)
 
     def pieces(self):
@@ -93,14 +104,14 @@ cdef class ExpiringHash(HashValue):
 
     def copied(self):
         result = TableMapping.copied(self)
-        result.expiries = self.expiries.copy()
+        expiry_table.copy(&self.times, &(<HashValue>result).times)
         return result
 
     def __reduce__(self):
         return type(self), (self.copy(),), (None, {"expiries": self.expiries.copy()})
 
     def memory_bytes(self):
-        return TableMapping.memory_bytes(self) + self.expiries.memory_bytes
+        return TableMapping.memory_bytes(self) + (expiry_table.memory_bytes(&self.times) + LISTED_BYTES)
 
     def take_due(self, now_ms, limit=inf):
         expired = []
@@ -114,8 +125,9 @@ cdef class ExpiringHash(HashValue):
         cdef Py_ssize_t done
         table.copy(&self.data, &left.data)
         for done, (field, at_ms) in enumerate(self.expiries.at.items(), 1):
-            if at_ms <= now_ms:
-                left.discard(field)
+            if at_ms > now_ms:
+                break
+            left.discard(field)
             share_interpreter(done)
         return left
 

@@ -66,9 +66,9 @@ class DiscardedValues:
 
     def add_index(self, index: KeyIndex, data_bytes: int) -> None:
         """Take an index that was just dropped or flushed."""
-        if (size := index.memory_bytes()) and (pieces := index.pieces()):
+        if pieces := index.pieces():
             self._data_bytes = data_bytes
-            self._place([_Remains(pieces, size)], ())
+            self._place([_Remains(pieces, index.memory_bytes())], ())
 
     def add_flushed(self, values: Iterable[Value]) -> None:
         """Take values that left the data some time ago. They wait for `resume`."""

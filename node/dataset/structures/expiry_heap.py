@@ -1,4 +1,3 @@
-# cython: annotation_typing=False, nonecheck=True
 """A heap of keys or hash fields ordered by expiry, with lazy deletion."""
 
 from __future__ import annotations

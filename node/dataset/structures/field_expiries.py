@@ -1,5 +1,4 @@
-# cython: annotation_typing=False, nonecheck=True
-"""The expiries of one hash's fields.
+"""The expiries of one hash's fields. The compiled version is `native/expiry_table.pyx`.
 
 A dict resizes, and a heap is compacted or copied, all at once. So a hash with many expiries spreads them over
 small heaps by a checksum of the field. Copies share these parts until one of them changes a part.
@@ -9,18 +8,13 @@ from __future__ import annotations
 
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from zlib import crc32
 
 from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
+from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.long_calls import in_parts, let_threads_run
-from shoal.node.implementation import IS_COMPILED
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.dataset.native.expiry_heap import ExpiryHeap
-else:
-    from shoal.node.dataset.structures.expiry_heap import ExpiryHeap
 
 MAX_FIELDS_IN_ONE_HEAP = 4096
 PARTS = 256

@@ -91,10 +91,7 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
         "each entry is one consumer's",
     ),
     "small set": (lambda value: value.clear(), "only strings and streams may be empty"),
-    "expiring": (
-        lambda value: value.expiries._parts[0]._heap.clear(),
-        "the heap holds the moment of every name",
-    ),
+    "expiring  ": (lambda value: value.expiries.set(b"none", 1), "only fields that are there expire"),
     "expiring ": (
         lambda value: value.expiries.set(b"g", 1),
         "it is known when the next field of a hash expires",
@@ -102,6 +99,10 @@ BROKEN: dict[str, tuple[Callable[[Any], object], str]] = {
 }
 if not IS_COMPILED:  # Python code cannot reach into a compiled structure
     BROKEN |= {
+        "expiring": (
+            lambda value: value.expiries._parts[0]._heap.clear(),
+            "the heap holds the moment of every name",
+        ),
         "sorted set": (change_a_score, "the order holds each member once, with its score"),
         "sorted set ": (disorder, "each pair is greater than the one before"),
         "list": (cut_a_node, "a node of bytes is a fixed number of framed elements"),

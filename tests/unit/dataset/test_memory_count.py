@@ -32,6 +32,9 @@ SHAPES = {
         *[("XADD", "key", "*", "field", n) for n in NUMBERS],
         *[("XREADGROUP", "GROUP", "group", n % 3, "COUNT", 20, "STREAMS", "key", ">") for n in range(100)],
     ],
+    "hashes with expiring fields": [
+        ("HSETEX", f"{{a}}:{n:09}", "EX", 1000 + n, "FIELDS", 2, "a", "value", "b", n) for n in NUMBERS
+    ],
     "expiring fields": [
         ("HSETEX", "key", "EX", 1000 + n, "FIELDS", 1, f"field:{n}", "value") for n in NUMBERS
     ],

@@ -240,7 +240,7 @@ def test_each_read_of_a_replica_sees_only_the_live_fields(world: World, client: 
     "line", ["HGET h 7", "HMGET h 7", "HLEN h", "HTTL h FIELDS 1 7", "HSCAN h 0", "HRANDFIELD h 3"]
 )
 def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
-    world: World, client: Client, line: str
+    world: World, client: Client, line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Unwalkable(dict[bytes, int]):
         def items(self) -> NoReturn:
@@ -250,7 +250,10 @@ def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
     expected = client(*line.split())  # a table may build its index on the first use
     value = world.server.keyspace.databases[0].stored(b"h")
     assert isinstance(value, ExpiringHash)
-    value.expiries.at = Unwalkable(value.expiries.at)
+    if isinstance(value.expiries.at, dict):
+        value.expiries.at = Unwalkable(value.expiries.at)
+    else:
+        monkeypatch.setattr(type(value.expiries.at), "items", Unwalkable.items)
     with traced():
         reply = client(*line.split())
         _, peak = tracemalloc.get_traced_memory()

@@ -1,5 +1,6 @@
 """Flushed keys and large values are removed at once and freed over many turns."""
 
+import sys
 import tracemalloc
 from itertools import count, pairwise
 
@@ -67,6 +68,18 @@ def test_a_slice_frees_at_least_as_many_flushed_keys_as_were_added(world):
     world.server.keyspace.databases[0].store.put_all((b"%d" % number, b"v") for number in range(KEYS // 2))
     world.pass_time(20)
     assert before - pending(world) >= KEYS // 2
+
+
+def test_an_asynchronous_flush_does_not_free_the_index_of_field_expiries_at_once(world):
+    client, keyspace = world.client(), world.server.keyspace
+    for number in range(50):
+        client("HSETEX", f"h{number}", "EX", 1000, "FIELDS", 1, "f", "v")
+    heap = next(filter(None, keyspace.databases[0].expiring_hashes.heaps))
+    references = sys.getrefcount(heap)
+    client("FLUSHALL", "ASYNC")
+    assert sys.getrefcount(heap) == references
+    free_all(world)
+    assert sys.getrefcount(heap) == references - 1
 
 
 # --- large values ----------------------------------------------------------------------------------

@@ -1,0 +1,1 @@
+from shoal.node.dataset.structures.field_expiries import FieldExpiries as FieldExpiries
