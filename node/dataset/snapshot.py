@@ -57,10 +57,16 @@ class Sink(Protocol):
 
 @runtime_checkable
 class BatchSink(Protocol):
-    """A sink that has a faster way to write short strings."""
+    """A sink that has a faster way to write small values."""
 
     def add_batch(self, database: int, strings: StringBatch) -> int:
         """Like `Sink.add` for each key."""
+
+    def add_from(self, database: int, cursor: KeyCursor, budget: int, max_bytes: int) -> tuple[int, int]:
+        """Write some of the cursor's next keys, possibly none. Returns their number and their size.
+
+        It stops at the budget, and before an object with more than `max_bytes` of memory.
+        """
 
 
 class _LargeValue(NamedTuple):
@@ -82,7 +88,7 @@ class SnapshotIterator:
         self._keys_written = self._copied = 0
         self._keyspace = keyspace
         self._sink = sink
-        self._add_batch = sink.add_batch if isinstance(sink, BatchSink) else None
+        self._batch_sink = sink if isinstance(sink, BatchSink) else None
         chosen = None if slots is None else frozenset(slots)
         self._cursors = deque(
             (database.index, database.store.open_cursor(chosen if database.home_slot is None else None))
@@ -151,7 +157,14 @@ class SnapshotIterator:
     def _write_next(self, index: int, cursor: KeyCursor, budget: int) -> int:
         """Write keys in order, and return how much of the budget that took."""
         spent, skipped = 0, cursor.skipped
-        while spent < budget and not self._large and (record := cursor.advance(budget - spent)):
+        while spent < budget and not self._large:
+            if self._batch_sink is not None:
+                # An element takes at least a byte, so none of these values is large.
+                keys, size = self._batch_sink.add_from(index, cursor, budget - spent, LARGE_VALUE_ELEMENTS)
+                self._keys_written += keys
+                spent += size
+            if (record := cursor.advance(budget - spent)) is None:
+                break
             spent += self._write(index, record)
         return spent + self._write_strings(index, cursor) + (cursor.skipped - skipped) * SKIPPED_KEY_BYTES
 
@@ -160,8 +173,8 @@ class SnapshotIterator:
             return 0
         strings = cursor.take_strings()
         self._keys_written += len(strings)
-        if self._add_batch is not None:
-            return self._add_batch(index, strings)
+        if self._batch_sink is not None:
+            return self._batch_sink.add_batch(index, strings)
         return sum(self._sink.add(index, *record) for record in strings.records())
 
     def _write(self, index: int, record: Record, *, is_early: bool = False) -> int:

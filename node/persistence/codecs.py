@@ -3,6 +3,8 @@
 The RDB forms are the plain ones that every version loads, with two exceptions. Redis 8 and Valkey 9 each read
 only their own encoding of a hash with expiring fields. And the listpacks of a stream have two forms
 (`structures/listpack.py`). `rdb_values.py` reads all forms.
+
+`native/rdb_batches.pyx` writes the same bytes for small values.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_batches import encode_each as _encode_each
+    from shoal.node.persistence.native.rdb_batches import encode_scored
 else:
     _encode_each = map
 
@@ -105,6 +108,8 @@ _SET: Codec[SetValue] = Codec(
 def _encode_sorted_set(value: SortedSet, dialect: Dialect) -> Encoded:
     """The order is descending, so that Redis inserts each member at the head of its skip list."""
     string = dialect.string
+    if IS_COMPILED:
+        return _counted(rdb.SORTED_SET, value, encode_scored(string, value))
     elements = (string(member) + pack("<d", score) for score, member in reversed(value))
     return _counted(rdb.SORTED_SET, value, elements)
 
@@ -142,7 +147,7 @@ def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes
     earliest = value.expiries.next_ms() or 0
     yield earliest.to_bytes(8, "little") + encode_length(len(value))
     for field, content in value.items():
-        expiry = encode_length(at[field] - earliest + 1 if field in at else 0)
+        expiry = encode_length(at.get(field, earliest - 1) - earliest + 1)
         yield expiry + string(field) + string(content)
 
 

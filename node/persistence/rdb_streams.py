@@ -13,6 +13,8 @@ needs version 5.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
+from itertools import islice, repeat
+from struct import Struct
 from typing import Any
 
 from shoal.node.dataset.algorithms.numbers import as_int64
@@ -38,6 +40,8 @@ NOTHING_READ = -1
 
 TIME_BYTES = 8
 _UINT64_MAX = (1 << 64) - 1
+_ID_AND_TIME = Struct(f"<{ID_BYTES}sq")
+_PENDING_PER_STEP = 16
 
 _DAMAGED = "Stream listpack integrity check failed"
 
@@ -56,9 +60,9 @@ def encode_stream(
     pads_listpacks: bool = False,
     kind: int = rdb.STREAM_2,
 ) -> Iterator[bytes]:
-    """Encode a stream, one node or pending entry per step. `listpack.py` explains padding."""
+    """Encode a stream, one node or a few pending entries per step. `listpack.py` explains padding."""
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
-    nodes = [node for node in stream.nodes.values() if len(node)]
+    nodes = [node for _, chunk in stream.nodes.chunks for node in chunk if node.offsets]
     yield encode_length(len(nodes))
     for node in nodes:
         blob = padded(node.listpack()) if pads_listpacks else node.listpack()
@@ -72,22 +76,28 @@ def encode_stream(
         yield encode_string(name) + _encode_two_lengths(group.last_id)
         yield _encode_int64(NOTHING_READ if group.entries_read is None else group.entries_read)
         yield encode_length(len(group.pending))
-        for entry_id, pending in group.pending.items():
-            yield (
-                _encode_id(entry_id) + _encode_time(pending.delivered_ms) + _encode_int64(pending.deliveries)
-            )
+        yield from _joined(
+            _ID_AND_TIME.pack(entry_id.to_bytes(ID_BYTES, "big"), pending.delivered_ms)
+            + encode_length(pending.deliveries & _UINT64_MAX)
+            for entry_id, pending in group.pending.pairs()
+        )
         yield encode_length(len(group.consumers))
         for consumer in group.by_name():
             yield encode_string(consumer.name) + _encode_time(consumer.seen_ms)
             if kind == rdb.STREAM_5:
                 yield _encode_time(-1 if consumer.active_ms is None else consumer.active_ms)
             yield encode_length(len(consumer.pending))
-            yield from map(_encode_id, consumer.pending)
+            yield from _joined(map(int.to_bytes, consumer.pending, repeat(ID_BYTES)))
         if kind == rdb.STREAM_5:
             yield encode_length(group.released)
             yield from map(_encode_id, group.released_ids())
     if kind == rdb.STREAM_5:
         yield from _encode_producers(stream)
+
+
+def _joined(parts: Iterator[bytes]) -> Iterator[bytes]:
+    while joined := b"".join(islice(parts, _PENDING_PER_STEP)):
+        yield joined
 
 
 def _encode_producers(stream: Stream) -> Iterator[bytes]:

@@ -7,13 +7,14 @@ value. A length is 6 bits in one byte, 14 bits in two, or a marker and 32 or 64 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from itertools import islice
 
 from shoal.node.dataset.copies import PART_BYTES
 from shoal.node.dataset.expiry.newer_streams import has_newer_streams
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.newer_keys import NewerKeys
+from shoal.node.dataset.storage.key_cursor import KeyCursor
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo, StringBatch
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.module_values import ModuleData
@@ -31,7 +32,7 @@ from shoal.node.persistence.rdb_primitives import (
 )
 
 if IS_COMPILED:
-    from shoal.node.persistence.native.rdb_batches import encode_batch
+    from shoal.node.persistence.native.rdb_batches import encode_batch, encode_next, encode_small
 else:
     from shoal.node.persistence.rdb_batches import encode_batch
 
@@ -105,6 +106,15 @@ class RdbWriter:
         entries = self._select(database) + encode_batch(strings, compress=self._compress)
         self._keep(entries)
         return max(len(entries), strings.size)
+
+    def add_from(self, database: int, cursor: KeyCursor, budget: int, max_bytes: int) -> tuple[int, int]:
+        """See `BatchSink`. A subclass with its own `add` must see each value, so it gets no such shortcut."""
+        if not IS_COMPILED or type(self).add is not RdbWriter.add:
+            return 0, 0
+        entries, keys, size = encode_next(cursor, self._dialect, budget, max_bytes)
+        if keys:
+            self._keep(self._select(database) + entries)
+        return keys, size
 
     def add(
         self,
@@ -238,12 +248,18 @@ def encode_value(
     pads_listpacks: bool = False,
 ) -> tuple[bytes, bytes]:
     """Return a value's type byte and RDB encoding."""
-    return _encode_whole(value, Dialect(string, for_valkey, pads_listpacks))
+    return _encode_whole(value, _dialect(string, for_valkey, pads_listpacks))
+
+
+_dialect = lru_cache(8)(Dialect)
+"""Creating one takes longer than encoding a small value."""
 
 
 def _encode_whole(value: Value, dialect: Dialect) -> tuple[bytes, bytes]:
     if type(value) is bytes:
         return _STRING, dialect.string(value)
+    if IS_COMPILED and (encoded := encode_small(value, dialect)) is not None:
+        return encoded
     kind, parts = codec_of(value).encode(value, dialect)
     return _TYPE_BYTES[kind], b"".join(parts)
 

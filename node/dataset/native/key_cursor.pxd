@@ -3,7 +3,7 @@ from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.dataset.native.key_entry cimport Entry
 from shoal.node.dataset.native.slot_keys cimport Slot, Visit
-from shoal.node.dataset.native.string_batch cimport StringBatch
+from shoal.node.dataset.native.string_batch cimport StringBatch, StringRecord
 from shoal.node.resp.native.buffer cimport Buffer
 
 
@@ -19,6 +19,7 @@ cdef class KeyCursor:
 
     cdef Visit* visits
     cdef Py_ssize_t visit_count, current
+    cdef Py_ssize_t max_skipped  # ends the step
     cdef uint64_t position  # the scan cursor in the current slot
     cdef Buffer queue  # pointers to the entries that were scanned but not copied yet
 
@@ -29,3 +30,8 @@ cdef class KeyCursor:
 
     cdef int reserve(self, Py_ssize_t slot_count) except -1
     cdef void add(self, Slot* slot) noexcept
+
+    cdef int begin_step(self) except -1
+    cdef Entry* peek(self) except? NULL
+    cdef void pass_entry(self) noexcept
+    cdef int describe(self, Entry* entry, StringRecord* record) except -1

@@ -12,14 +12,16 @@ from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from cpython.ref cimport PyObject
 
 from shoal.node.dataset.native cimport hash_index
-from shoal.node.dataset.native.key_entry cimport decayed_frequency, expiry_of, key_of, payload_of, value_of
+from shoal.node.dataset.native.key_entry cimport (
+    decayed_frequency, expiry_of, key_of, object_of, payload_of, value_of
+)
 from shoal.node.dataset.native.slot_keys cimport end_visit, plan_visit
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringRecord, record_with
 from shoal.node.resp.native.buffer cimport Slice, append, release
 
 cdef enum:
     KEYS_PER_SCAN = 256
-    MAX_SKIPPED = 512  # per call of `advance`
+    MAX_SKIPPED = 512  # per step
 
 cdef uint64_t END_OF_SLOT = 1ULL << hash_index.CURSOR_BITS
 
@@ -30,7 +32,7 @@ cdef class KeyCursor:
     def __cinit__(self, keyspace):
         self.keyspace = keyspace
         self.strings, self.early = StringBatch(), []
-        _read_keyspace(self)
+        self.begin_step()
 
     def __dealloc__(self):
         _close(self)
@@ -51,21 +53,46 @@ cdef class KeyCursor:
     def is_done(self):
         return self.current == self.visit_count
 
-    def advance(self, Py_ssize_t budget):
-        cdef Py_ssize_t skipped = self.skipped
-        _read_keyspace(self)
-        while self.current < self.visit_count and self.strings.size < budget and not self.strings.is_full():
+    cdef int begin_step(self) except -1:
+        self.steady_ms, self.lfu_settings = self.keyspace.steady_ms, self.keyspace.lfu_settings
+        self.saves_access_info = self.keyspace.saves_access_info
+        self.max_skipped = self.skipped + MAX_SKIPPED
+
+    cdef Entry* peek(self) except? NULL:
+        """Return the next entry, or NULL if this step has no more. Call `pass_entry` once it is saved."""
+        while self.current < self.visit_count:
             if self.queue.size:
-                record = _copy(self, _last_queued(self)[0])
-                self.queue.size -= sizeof(Entry*)
-                if record is not None:
-                    return record
-            elif self.position == END_OF_SLOT:
+                return _last_queued(self)[0]
+            if self.position == END_OF_SLOT:
                 _leave_slot(self)
-            elif self.skipped - skipped >= MAX_SKIPPED:
+            elif self.skipped >= self.max_skipped:
                 break
             else:
                 _scan(self)
+        return NULL
+
+    cdef void pass_entry(self) noexcept:
+        self.queue.size -= sizeof(Entry*)
+
+    cdef int describe(self, Entry* entry, StringRecord* record) except -1:
+        """The record's value is valid only for a short string."""
+        record[0] = StringRecord(key_of(entry), payload_of(entry), expiry_of(entry), UNKNOWN, UNKNOWN)
+        if self.saves_access_info and self.lfu_settings is None:
+            record.idle_seconds = max(self.steady_ms - entry.last_access_ms, 0) // 1000
+        elif self.saves_access_info:
+            record.frequency = decayed_frequency(entry, self.steady_ms, self.lfu_settings)
+
+    def advance(self, Py_ssize_t budget):
+        cdef Entry* entry
+        self.begin_step()
+        while self.strings.size < budget and not self.strings.is_full():
+            entry = self.peek()
+            if entry is NULL:
+                break
+            record = _copy(self, entry)
+            self.pass_entry()
+            if record is not None:
+                return record
         return None
 
     def take_strings(self):
@@ -121,20 +148,11 @@ cdef bint _was_scanned(Visit* visit, uint64_t key_hash) noexcept:
 cdef tuple _copy(KeyCursor cursor, Entry* entry):
     """Add a short string to the batch and return None, or return the record of any other value."""
     cdef StringRecord record
-    record = StringRecord(key_of(entry), payload_of(entry), expiry_of(entry), UNKNOWN, UNKNOWN)
-    if cursor.saves_access_info and cursor.lfu_settings is None:
-        record.idle_seconds = max(cursor.steady_ms - entry.last_access_ms, 0) // 1000
-    elif cursor.saves_access_info:
-        record.frequency = decayed_frequency(entry, cursor.steady_ms, cursor.lfu_settings)
+    cursor.describe(entry, &record)
     if entry.has_object:
         return record_with(&record, value_of(entry))
     cursor.strings.add(&record)
     return None
-
-
-cdef int _read_keyspace(KeyCursor cursor) except -1:
-    cursor.steady_ms, cursor.lfu_settings = cursor.keyspace.steady_ms, cursor.keyspace.lfu_settings
-    cursor.saves_access_info = cursor.keyspace.saves_access_info
 
 
 cdef int _scan(KeyCursor cursor) except -1:
@@ -155,6 +173,8 @@ cdef int _enqueue(void* entry, void* context) except -1:
     cdef Visit* visit = <Visit*>context
     if (<Entry*>entry).version < visit.version:
         hash_index.prefetch_memory(payload_of(<Entry*>entry).data + (<Entry*>entry).payload_size)
+        if (<Entry*>entry).has_object:
+            hash_index.prefetch_memory(object_of(<Entry*>entry))
         append(&(<KeyCursor>visit.cursor).queue, Slice(<char*>&entry, sizeof(entry)))
     else:
         (<KeyCursor>visit.cursor).skipped += 1
