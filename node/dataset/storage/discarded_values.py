@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from functools import partial
 
+from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.observers import KeyIndex
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value, type_of
@@ -66,9 +67,10 @@ class DiscardedValues:
 
     def add_index(self, index: KeyIndex, data_bytes: int) -> None:
         """Take an index that was just dropped or flushed."""
-        if pieces := index.pieces():
+        size = index.memory_bytes()  # an `ExpiryIndex` reports none, however large it is
+        if (size or isinstance(index, ExpiryIndex)) and (pieces := index.pieces()):
             self._data_bytes = data_bytes
-            self._place([_Remains(pieces, index.memory_bytes())], ())
+            self._place([_Remains(pieces, size)], ())
 
     def add_flushed(self, values: Iterable[Value]) -> None:
         """Take values that left the data some time ago. They wait for `resume`."""
