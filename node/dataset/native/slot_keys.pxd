@@ -35,7 +35,7 @@ cdef void end_visit(Visit* visit) noexcept
 @cython.final
 cdef class DiscardedKeys:
     cdef Slot** slots
-    cdef Py_ssize_t slot_count, current, size
+    cdef Py_ssize_t slot_count, current, size, original_size
     cdef object values  # the `DiscardedValues` that takes the large ones
     cdef Walk walk  # the entries of the current slot up to here are freed
 

@@ -11,6 +11,12 @@ from cpython.pyport cimport PY_SSIZE_T_MAX
 from shoal.node.dataset.native cimport hash_index, timer_heap
 from shoal.node.dataset.native.key_entry cimport Entry, free_entry, has_large_value, value_of
 
+cdef enum:
+    # An arena of Python's allocator has thousands of keys from all slots, so it empties only near the end of
+    # a flush. Each key may then return a megabyte to the system, which takes 0.1 ms.
+    LAST_SHARE = 512
+    LAST_KEYS_PER_STEP = 8
+
 
 cdef void disown(Slot* slot) noexcept:
     slot.has_owner = False
@@ -92,6 +98,7 @@ cdef class DiscardedKeys:
         self.slots[self.slot_count] = slot
         self.slot_count += 1
         self.size += slot.entries.size
+        self.original_size = self.size
 
     def __len__(self):
         return self.size
@@ -99,6 +106,7 @@ cdef class DiscardedKeys:
     def free(self, Py_ssize_t limit):
         cdef Py_ssize_t freed = 0
         cdef list large_values = []
+        limit = min(limit, max(self.size - self.original_size // LAST_SHARE, <Py_ssize_t>LAST_KEYS_PER_STEP))
         while freed < limit and self.current < self.slot_count and self.slots[self.current].visits is NULL:
             freed += _free_part(self.slots[self.current], &self.walk, limit - freed, large_values)
             if freed < limit:

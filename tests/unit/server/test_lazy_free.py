@@ -82,6 +82,17 @@ def test_an_asynchronous_flush_does_not_free_the_index_of_field_expiries_at_once
     assert sys.getrefcount(heap) == references - 1
 
 
+@pytest.mark.skipif(not IS_COMPILED, reason="pure Python frees whole groups of slots")
+def test_the_last_keys_of_a_large_flush_are_freed_in_small_steps(world):
+    store = world.server.keyspace.databases[0].store
+    store.put_all((b"%d" % number, b"v") for number in range(20_000))
+    keys, left = store.discard(), []
+    while keys.free(128):
+        left.append(len(keys))
+    assert (left[0], left[-1]) == (20_000 - 128, 0)
+    assert max(one - other for one, other in pairwise(left[-5:])) <= 8
+
+
 # --- large values ----------------------------------------------------------------------------------
 
 compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="pure Python frees a value at once")
