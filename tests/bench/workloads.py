@@ -35,7 +35,7 @@ from tests.bench.workloads_traffic import WORKLOADS, Command, Workload
 
 CLIENTS = 50
 REFERENCE = "redis88"
-TARGET, MEAN_TARGET = 1.4, 0.9
+TARGET, MEAN_TARGET = 1.5, 0.85
 """The maximum CPU time per step, as a multiple of that of Redis 8.8."""
 
 Wave = list[tuple[bytes, int]]

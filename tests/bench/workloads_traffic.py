@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import struct
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from random import Random
 
 Command = tuple[str | bytes | int | float, ...]
@@ -28,6 +30,16 @@ redis.call('HSET', KEYS[1], 'n', left, 'at', now)
 redis.call('PEXPIRE', KEYS[1], 60000)
 return cjson.encode({left = left})
 """
+LIBRARY = (
+    "#!lua name=app\nredis.register_function('spend', function(k, a) "
+    "local n = redis.call('HINCRBY', k[1], 'left', -a[1]) "
+    "redis.call('XADD', k[2], 'MAXLEN', 100, '*', 'n', n) return {n, redis.call('HLEN', k[1])} end)"
+)
+RESERVE = (
+    "local j=redis.call('lpop',KEYS[1]) if not j then return false end "
+    "local d=cjson.decode(j) d.attempts=d.attempts+1 local r=cjson.encode(d) "
+    "redis.call('zadd',KEYS[2],ARGV[1],r) redis.call('zremrangebyrank',KEYS[2],0,-200) return {j,r}"
+)
 
 
 @dataclass(frozen=True)
@@ -104,6 +116,39 @@ def products(rng: Random) -> Iterable[Command]:
     for number in range(KEYS):
         title, brand = f"red shoe number {number} for town", f"b{number % 100}"
         yield "HSET", f"p:{number}", "title", title, "brand", brand, "price", number % 500, "stock", 5
+
+
+def posts(rng: Random) -> Iterable[Command]:
+    for author in range(200):
+        pairs = [(rng.randrange(10**9), key(rng, "p", 10**6)) for _ in range(40)]
+        yield "ZADD", f"posts:{author}", *chain(*pairs)
+
+
+def records(rng: Random) -> Iterable[Command]:
+    for number in range(2000):
+        yield "HSET", f"h:{number}", *chain(*((f"f{field}", key(rng)) for field in range(20)))
+
+
+def fleet(rng: Random) -> list[Command]:
+    return [("GEOADD", "c", *place(rng), number) for number in range(3000)]
+
+
+def vector(rng: Random) -> bytes:
+    return struct.pack("64f", *(rng.random() for _ in range(64)))
+
+
+def embeddings(rng: Random) -> Iterable[Command]:
+    flat = ("FLAT", 6, "TYPE", "FLOAT32", "DIM", 64, "DISTANCE_METRIC", "COSINE")
+    yield "FT.CREATE", "i", "PREFIX", 1, "e:", "SCHEMA", "user", "TAG", "v", "VECTOR", *flat
+    for number in range(2000):
+        yield "HSET", f"e:{number}", "user", f"u{number % 20}", "v", vector(rng), "text", VALUE
+
+
+def sensors(rng: Random) -> Iterable[Command]:
+    for number in range(50):
+        yield "TS.CREATE", f"t:{number}", "LABELS", "site", number % 10
+        for second in range(1, 600):
+            yield "TS.ADD", f"t:{number}", second * 1000, rng.random()
 
 
 # --- steps -------------------------------------------------------------------------------------------
@@ -242,6 +287,107 @@ def metrics_and_dedupe(rng: Random) -> list[Command]:
     ]
 
 
+def json_jobs(rng: Random) -> list[Command]:
+    job = {"id": key(rng, "j", 10**9), "attempts": 0, "name": "App\\Jobs\\Mail", "tags": ["a", "b"]}
+    return [
+        ("RPUSH", "q", json.dumps(job | {"data": {"command": "x" * 300, "n": 1.5}})),
+        ("EVAL", RESERVE, 2, "q", "q:reserved", rng.randrange(10**6)),
+    ]
+
+
+def merged_feeds(rng: Random) -> list[Command]:
+    feed = key(rng, "feed", 500)
+    return [
+        ("ZUNIONSTORE", feed, 3, *(key(rng, "posts", 200) for _ in range(3)), "AGGREGATE", "MAX"),
+        ("ZREVRANGEBYSCORE", feed, "+inf", "-inf", "WITHSCORES", "LIMIT", 0, 20),
+        ("EXPIRE", feed, 30),
+    ]
+
+
+def cache_tags(rng: Random) -> list[Command]:
+    tag = key(rng, "tag", 300)
+    return [
+        ("SADD", tag, *(key(rng) for _ in range(8))),
+        ("SSCAN", tag, 0, "COUNT", 100),
+        ("SUNION", tag, key(rng, "tag", 300)),
+        ("SPOP", tag, 7),
+        ("UNLINK", *(key(rng) for _ in range(5))),
+    ]
+
+
+def worker_heartbeats(rng: Random) -> list[Command]:
+    worker = key(rng, "proc", 50)
+    beat = transaction(
+        ("SADD", "procs", worker),
+        ("EXISTS", worker),
+        ("HMSET", worker, "info", VALUE, "busy", 3, "beat", 1.5),
+        ("EXPIRE", worker, 60),
+        ("RPOP", f"{worker}-signals"),
+    )
+    counts = [("INCRBY", "u16", f"#{number}", 1) for number in range(6)]
+    return [*beat, ("BITFIELD", key(rng, "hist", 50), "OVERFLOW", "SAT", *chain(*counts))]
+
+
+def key_browser(rng: Random) -> list[Command]:
+    name = key(rng, "h", 2000)
+    return [
+        ("TYPE", name),
+        ("MEMORY", "USAGE", name),
+        ("OBJECT", "ENCODING", name),
+        ("HSCAN", name, 0, "MATCH", "f1*"),
+        ("DUMP", name),
+        ("COPY", name, "copy", "REPLACE"),
+    ]
+
+
+def chat_history(rng: Random) -> list[Command]:
+    room = key(rng, "room", 100)
+    return [
+        ("LPUSH", room, VALUE),
+        ("LTRIM", room, 0, 199),
+        ("LPOS", room, "gone"),
+        ("LSET", room, 0, VALUE),
+        ("LRANGE", room, 0, 24),
+        ("PUBSUB", "NUMSUB", room),
+    ]
+
+
+def couriers(rng: Random) -> list[Command]:
+    courier = rng.randrange(3000)
+    return [
+        ("GEOADD", "c", "CH", *place(rng), courier),
+        ("GEOPOS", "c", courier),
+        ("GEODIST", "c", courier, rng.randrange(3000), "km"),
+        ("GEORADIUSBYMEMBER", "c", courier, 2, "km", "WITHDIST", "WITHCOORD"),
+    ]
+
+
+def assorted_writes(rng: Random) -> list[Command]:
+    return [
+        ("HSETNX", key(rng, "s"), "a", VALUE),
+        ("APPEND", key(rng, "l"), "line"),
+        ("INCRBYFLOAT", key(rng, "f"), 0.1),
+        ("PERSIST", key(rng, "s")),
+        ("MSETNX", key(rng, "m"), 1, key(rng, "m"), 2),
+    ]
+
+
+def semantic_cache(rng: Random) -> list[Command]:
+    query = f"@user:{{u{rng.randrange(20)}}}=>[KNN 3 @v $q AS d]"
+    options = ("RETURN", 2, "text", "d", "SORTBY", "d", "DIALECT", 2)
+    return [
+        ("FT.SEARCH", "i", query, "PARAMS", 2, "q", vector(rng), *options),
+        ("HSET", key(rng, "e", 2000), "v", vector(rng)),
+    ]
+
+
+def sensor_charts(rng: Random) -> list[Command]:
+    return [
+        ("TS.RANGE", key(rng, "t", 50), "-", "+", "AGGREGATION", "avg", 60_000),
+        ("TS.MGET", "FILTER", f"site={rng.randrange(10)}"),
+    ]
+
+
 WORKLOADS = {
     "plain-cache": Workload(mostly_reads, strings()),
     "cache-at-maxmemory": Workload(
@@ -296,6 +442,23 @@ WORKLOADS = {
     "metrics-and-dedupe": Workload(
         metrics_and_dedupe, lambda rng: [("TS.CREATE", "ts:0")], steps=40, needs_modules=True
     ),
+    "functions": Workload(
+        lambda rng: [("FCALL", "spend", 2, key(rng, "w", 500), key(rng, "log", 50), 1)],
+        lambda rng: [("FUNCTION", "LOAD", LIBRARY)],
+        steps=40,
+    ),
+    "json-jobs-in-lua": Workload(json_jobs, steps=40),
+    "merged-feeds": Workload(merged_feeds, posts, steps=10),
+    "cache-tags": Workload(cache_tags, strings(), steps=30),
+    "worker-heartbeats": Workload(worker_heartbeats, steps=40),
+    "key-browser": Workload(key_browser, records, steps=20),
+    "chat-history": Workload(chat_history, steps=30),
+    "couriers": Workload(couriers, fleet, steps=20),
+    "aof-and-all-events": Workload(
+        assorted_writes, directives=("--appendonly", "yes", "--notify-keyspace-events", "KEA"), steps=40
+    ),
+    "semantic-cache": Workload(semantic_cache, embeddings, steps=6, needs_modules=True),
+    "sensor-charts": Workload(sensor_charts, sensors, steps=6, needs_modules=True),
 }
 
 
