@@ -176,7 +176,8 @@ class Bucket:
     ) -> None:
         """Add samples, and append each bucket that they close to `starts` and `results`."""
         time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
-        for index in range(min(len(times), len(values))):
+        index, size = 0, min(len(times), len(values))
+        while index < size:
             time, value = time_at[index], value_at[index]
             if not self.start <= time < self.end:
                 start, is_reported = self.start, self.reports_empty or self.count > 0
@@ -185,6 +186,28 @@ class Bucket:
                     starts.append(start)
                     results.append(result)
             self.add(time, value)
+            index += 1
+            if self.count and self.kind < _TWA and not self.total_is_mean:
+                index = self._add_run(time_at, value_at, index, size)
+
+    def _add_run(self, time_at: array[int], value_at: array[float], first: int, size: int) -> int:
+        """`add` the bucket's further samples while their sum is finite. Returns the position of the next."""
+        total, squares, low, high, index = self.total, self.squares, self.low, self.high, first
+        while index < size and self.start <= time_at[index] < self.end:
+            value = value_at[index]
+            if not math.isfinite(total + value):
+                break
+            total, squares = total + value, squares + value * value
+            low = value if value < low else low
+            high = value if value > high else high
+            index += 1
+        if index > first:
+            self.total, self.low, self.high = total, low, high
+            if self.kind != _AVG:
+                self.squares = squares
+            self.count += index - first
+            self.last_time, self.last_value = time_at[index - 1], value_at[index - 1]
+        return index
 
 
 def _span(start: int, end: int) -> float:

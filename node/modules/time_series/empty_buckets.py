@@ -22,8 +22,7 @@ MAX_EMPTY_BUCKETS = 2_000_000
 class EmptyBuckets:
     """The allowance of one command, for all its series. Here, the buckets of a query are numbered."""
 
-    def __init__(self) -> None:
-        self._left = MAX_EMPTY_BUCKETS
+    _left = MAX_EMPTY_BUCKETS
 
     def fill(
         self, reader: Reader, query: RangeQuery, kind: int, buckets: Samples, span: list[int]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from functools import lru_cache, partial
+from functools import partial
 from itertools import filterfalse
 from typing import Any, TypeAlias
 
@@ -16,7 +16,6 @@ _BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
 FREE_LABELS, FREE_FILTERS = 15_000_000, 64
 """A query may test so many labels, and all labels of its candidates so many times."""
 _TOO_MANY_FILTERS = "ERR TSDB: too many filters for so many series"
-_MAX_CACHED_BYTES = 256
 _BAD_FILTER = "ERR TSDB: failed parsing labels"
 
 
@@ -38,19 +37,10 @@ class Filter:
 
 
 def parse_filters(texts: Sequence[bytes]) -> Sequence[Filter]:
-    is_short = sum(map(len, texts)) + len(texts) <= _MAX_CACHED_BYTES
-    return (_usual_filters if is_short else _parse_filters)(tuple(texts))
-
-
-def _parse_filters(texts: tuple[bytes, ...]) -> Sequence[Filter]:
     filters = [_parse_filter(text) for text in dict.fromkeys(texts)]
     if not any(each.is_matcher for each in filters):
         raise CommandError("ERR TSDB: please provide at least one matcher")
     return filters
-
-
-_usual_filters = lru_cache(256)(_parse_filters)
-"""A dashboard sends the same filters again and again."""
 
 
 def _parse_filter(text: bytes) -> Filter:
@@ -108,9 +98,13 @@ class LabelIndex(KeyIndex):
 
     def matching(self, filters: Sequence[Filter]) -> list[bytes]:
         """Return the keys that pass all filters. The matcher with the fewest keys gives the candidates."""
-        matchers = [(self._sets_of(each), each) for each in filters if each.is_matcher]
-        sets, narrowest = min(matchers, key=lambda matcher: sum(map(len, matcher[0])))
+        narrowest = filters[0]
+        if len(filters) > 1:
+            narrowest = min([each for each in filters if each.is_matcher], key=self._count_of)
+        sets = self._sets_of(narrowest)
         keys: Collection[bytes] = sets[0] if len(sets) == 1 else set().union(*sets)
+        if len(filters) == 1:
+            return sorted(keys)
         budget = Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS)
         for done, each in enumerate(filters):
             if each is narrowest:
@@ -125,6 +119,9 @@ class LabelIndex(KeyIndex):
                     budget.spend(len(keys) + sum(map(len, map(self._labels.__getitem__, keys))))
                 keys = [key for key in keys if each.allows(self._labels[key])]
         return sorted(keys)
+
+    def _count_of(self, matcher: Filter) -> int:
+        return sum(map(len, self._sets_of(matcher)))
 
     def _sets_of(self, matcher: Filter) -> list[set[bytes]]:
         return [keys for value in matcher.values or () if (keys := self._keys.get((matcher.name, value)))]

@@ -6,19 +6,20 @@ An answer is a list of rows. A row begins with a key, and holds samples as the b
 from __future__ import annotations
 
 from array import array
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Any, NamedTuple
 
+from shoal.node.modules.parse_cache import ParseCache
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
 from shoal.node.modules.time_series.labels import Filter, Labels, parse_filters
-from shoal.node.modules.time_series.loops import bucket_loops
+from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.options import Options, wrong_arity
-from shoal.node.modules.time_series.range_query import RangeQuery, parse_range
+from shoal.node.modules.time_series.range_query import RangeParser, RangeQuery
 from shoal.node.modules.time_series.ranges import read_for_group, read_range, reduced
 from shoal.node.modules.time_series.reading import last_sample
-from shoal.node.modules.time_series.replies import encode_last_samples, encode_samples, series_reply
+from shoal.node.modules.time_series.replies import encode_samples, series_reply
 from shoal.node.modules.time_series.series import Series, SeriesIndex
 from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery, encode_reply
 
@@ -35,18 +36,30 @@ def _matching(
 ) -> list[tuple[bytes, Series]]:
     db, allows = call.db, call.key_filter()
     keys = db.use_index(SeriesIndex).matching(filters)
-    if len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES) > MAX_NAME_BYTES:
+    if shown and len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES) > MAX_NAME_BYTES:
         raise CommandError("ERR TSDB: SELECTED_LABELS would add too much to the reply")
     allowed, touch = keys if allows is None else filter(allows, keys), db.touch
     return [(key, series) for key in allowed if type(series := touch(key)) is Series]
 
 
-def _sorted_rows(answers: Answers) -> list[Any]:
-    return sorted(chain.from_iterable(answers), key=itemgetter(0))
+def _ask_shards(
+    call: Call, command: Sequence[bytes], part: Callable[[], list[Any]], reply: Callable[[list[Any]], Reply]
+) -> Reply:
+    """`part` returns rows in the order of their keys, and `reply` gets all rows in that order."""
+    if not call.is_clustered:
+        return reply(part())
+
+    def merge(answers: Answers) -> Reply:
+        return reply(sorted(chain.from_iterable(answers), key=itemgetter(0)))
+
+    return call.ask_shards(ShardQuery(command, part, merge))
+
+
+_FILTERS = ParseCache(parse_filters)
 
 
 def query_index(call: Call, *words: bytes) -> Reply:
-    filters = parse_filters(words)
+    filters = _FILTERS[words]
     return call.ask_shards(
         ShardQuery(
             command=(b"TS.QUERYINDEX", *words),
@@ -90,24 +103,31 @@ def _parse_shown_labels(options: Options) -> ShownLabels:
 # --- TS.MGET -------------------------------------------------------------------------------------------
 
 
-def get_many(call: Call, *words: bytes) -> Reply:
+def _parse_get(words: Sequence[bytes]) -> tuple[ShownLabels, Sequence[Filter], bool]:
     options = Options("ts.mget", words)
     if b"FILTER" not in options:
         raise wrong_arity(options.command)
-    shown, filters = _parse_shown_labels(options), parse_filters(options.after(b"FILTER"))
+    return _parse_shown_labels(options), parse_filters(options.after(b"FILTER")), b"LATEST" in options
+
+
+_GETS = ParseCache(_parse_get)
+
+
+def get_many(call: Call, *words: bytes) -> Reply:
+    shown, filters, has_latest = _GETS[words]
 
     def part() -> list[Any]:
-        db, has_latest = call.db, b"LATEST" in options
+        db = call.db
         return [
             (key, shown.of(series.labels), last_sample(db, series, has_latest=has_latest))
             for key, series in _matching(call, filters, shown.names)
         ]
 
-    def merge(answers: Answers) -> Reply:
-        rows = _sorted_rows(answers)
-        return series_reply(call, rows, encode_last_samples(call, [row[2] for row in rows]))
+    def reply(rows: list[Any]) -> Reply:
+        resp = call.protocol
+        return series_reply(resp, rows, sample_text_loops.frame_each([row[2] for row in rows], resp))
 
-    return call.ask_shards(ShardQuery((b"TS.MGET", *words), part, merge))
+    return _ask_shards(call, (b"TS.MGET", *words), part, reply)
 
 
 # --- TS.MRANGE and TS.MREVRANGE ------------------------------------------------------------------------
@@ -118,32 +138,43 @@ class Grouping(NamedTuple):
     reducer: bytes
 
 
+class _RangesParser(RangeParser):
+    def __init__(self, command: str, *, is_reversed: bool) -> None:
+        super().__init__(command, is_reversed=is_reversed)
+        self.selections = ParseCache(self._selection)
+
+    def _selection(self, words: tuple[bytes, ...]) -> tuple[ShownLabels, Sequence[Filter], Grouping | None]:
+        everything, options = Options(self.command, words), Options(self.command, _BEFORE_GROUPBY[words])
+        if b"FILTER" not in everything:
+            raise CommandError("ERR TSDB: missing FILTER argument")
+        shown = _parse_shown_labels(options)
+        if b"FILTER" not in options:
+            raise CommandError("ERR TSDB: GROUPBY should always come after filter")
+        if not options.after(b"FILTER"):
+            raise CommandError("ERR TSDB: missing labels for filter argument")
+        return shown, parse_filters(options.after(b"FILTER")), _parse_grouping(everything)
+
+
+_BEFORE_GROUPBY = ParseCache(lambda words: tuple(takewhile(lambda word: word.upper() != b"GROUPBY", words)))
+_MRANGE = _RangesParser("ts.mrange", is_reversed=False)
+_MREVRANGE = _RangesParser("ts.mrevrange", is_reversed=True)
+
+
 def range_of_many(call: Call, *words: bytes) -> Reply:
-    return _ranges(call, "ts.mrange", words, is_reversed=False)
+    return _ranges(call, _MRANGE, words)
 
 
 def reversed_range_of_many(call: Call, *words: bytes) -> Reply:
-    return _ranges(call, "ts.mrevrange", words, is_reversed=True)
+    return _ranges(call, _MREVRANGE, words)
 
 
-def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bool) -> Reply:
-    everything = Options(command, words[2:])
-    options = (
-        Options(command, words[2 : 2 + everything[b"GROUPBY"]]) if b"GROUPBY" in everything else everything
-    )
-    query = parse_range(words[0], words[1], options, is_reversed)
-    if b"FILTER" not in everything:
-        raise CommandError("ERR TSDB: missing FILTER argument")
-    shown = _parse_shown_labels(options)
-    if b"FILTER" not in options:
-        raise CommandError("ERR TSDB: GROUPBY should always come after filter")
-    if not options.after(b"FILTER"):
-        raise CommandError("ERR TSDB: missing labels for filter argument")
-    filters, grouping = parse_filters(options.after(b"FILTER")), _parse_grouping(everything)
+def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Reply:
+    query = parser.parse(words[0], words[1], _BEFORE_GROUPBY[words[2:]])
+    shown, filters, grouping = parser.selections[words[2:]]
     if grouping and query.aggregation and len(query.aggregation.kinds) > 1:
         raise CommandError("ERR TSDB: GROUPBY is not allowed when multiple aggregators are specified")
 
-    read = read_for_group if grouping is not None and is_reversed else read_range
+    read = read_for_group if grouping is not None and query.is_reversed else read_range
 
     def part() -> list[Any]:
         rows, empty_buckets = [], EmptyBuckets()
@@ -154,12 +185,12 @@ def _ranges(call: Call, command: str, words: Sequence[bytes], *, is_reversed: bo
                 rows.append((key, labels, times.tobytes(), values.tobytes()))
         return rows
 
-    def merge(answers: Answers) -> Reply:
+    def reply(rows: list[Any]) -> Reply:
         if grouping is None:
-            return _by_series(call, _sorted_rows(answers), query)
-        return _by_group(call, _sorted_rows(answers), query, grouping, shown)
+            return _by_series(call, rows, query)
+        return _by_group(call, rows, query, grouping, shown)
 
-    return call.ask_shards(ShardQuery((command.upper().encode(), *words), part, merge))
+    return _ask_shards(call, (parser.command.upper().encode(), *words), part, reply)
 
 
 def _parse_grouping(options: Options) -> Grouping | None:
@@ -185,10 +216,10 @@ def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
     resp = call.protocol
     endings = [encode_samples(array("Q", row[2]), array("d", row[3]), resp) for row in rows]
     if resp != 3:
-        return series_reply(call, rows, endings)
+        return series_reply(resp, rows, endings)
     names = [bucket_loops.AGGREGATORS[kind] for kind in query.aggregation.kinds] if query.aggregation else []
     facts = encode_reply({b"aggregators": names}, 3)
-    return series_reply(call, rows, [facts + ending for ending in endings], 2)
+    return series_reply(resp, rows, [facts + ending for ending in endings], 2)
 
 
 def _by_group(
@@ -213,4 +244,4 @@ def _by_group(
         values = array("d", b"".join([row[3] for row in members]))
         heads.append((b"%b=%b" % labels[0], shown.of(labels)))
         endings.append(facts + encode_samples(*reduced(times, values, kind, query), call.protocol))
-    return series_reply(call, heads, endings, 3 if call.protocol == 3 else 1)
+    return series_reply(call.protocol, heads, endings, 3 if call.protocol == 3 else 1)

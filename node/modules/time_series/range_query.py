@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import takewhile
 
+from shoal.node.modules.parse_cache import ParseCache
 from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.options import Options, require_time
 from shoal.node.modules.time_series.timeline import MAX_TIME
@@ -40,7 +41,29 @@ def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
     return low, MAX_TIME if end == b"+" else require_time(end, "ERR TSDB: wrong toTimestamp")
 
 
-def parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -> RangeQuery:
+class RangeParser:
+    """For one command. A chart asks for ever new intervals, with the same options."""
+
+    def __init__(self, command: str, *, is_reversed: bool) -> None:
+        self.command, self.is_reversed = command, is_reversed
+        self._usual = ParseCache(self._for_all_times)
+
+    def parse(self, start: bytes, end: bytes, words: tuple[bytes, ...]) -> RangeQuery:
+        (low, high), usual = parse_interval(start, end), self._usual[words]
+        if usual is None:
+            return _parse_range(start, end, Options(self.command, words), self.is_reversed)
+        return RangeQuery(
+            low, high, usual.is_reversed, usual.has_latest, usual.count, usual.aggregation, usual.value_range
+        )
+
+    def _for_all_times(self, words: tuple[bytes, ...]) -> RangeQuery | None:
+        """Returns None if an option may depend on the interval."""
+        if any(word.upper() in (b"ALIGN", b"FILTER_BY_TS") for word in words):
+            return None
+        return _parse_range(b"-", b"+", Options(self.command, words), self.is_reversed)
+
+
+def _parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -> RangeQuery:
     low, high = parse_interval(start, end)
     query = RangeQuery(low, high, is_reversed, b"LATEST" in options)
     if b"COUNT" in options:

@@ -6,13 +6,15 @@ from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
 from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
 from shoal.node.modules.time_series.managing import default_policy
-from shoal.node.modules.time_series.options import Options, wrong_arity
-from shoal.node.modules.time_series.range_query import parse_range
+from shoal.node.modules.time_series.options import wrong_arity
+from shoal.node.modules.time_series.range_query import RangeParser
 from shoal.node.modules.time_series.ranges import read_range
 from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
 from shoal.node.modules.time_series.series import Series, as_series
 from shoal.node.modules.time_series.timeline import Sample
 from shoal.plugin import Call, CommandError, Database, Reply, Status
+
+_RANGE, _REVRANGE = RangeParser("ts.range", is_reversed=False), RangeParser("ts.revrange", is_reversed=True)
 
 
 def get(call: Call, key: bytes, *words: bytes) -> Reply:
@@ -36,16 +38,12 @@ def last_sample(db: Database, series: Series, *, has_latest: bool) -> Sample | N
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
-    return _range(call, key, start, end, Options("ts.range", words), is_reversed=False)
+    series, query = as_series(call.db.read(key)), _RANGE.parse(start, end, words)
+    return samples_reply(read_range(call.db, series, query, EmptyBuckets()))
 
 
 def reversed_range(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
-    return _range(call, key, start, end, Options("ts.revrange", words), is_reversed=True)
-
-
-def _range(call: Call, key: bytes, start: bytes, end: bytes, options: Options, *, is_reversed: bool) -> Reply:
-    series = as_series(call.db.read(key))
-    query = parse_range(start, end, options, is_reversed)
+    series, query = as_series(call.db.read(key)), _REVRANGE.parse(start, end, words)
     return samples_reply(read_range(call.db, series, query, EmptyBuckets()))
 
 

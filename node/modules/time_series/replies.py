@@ -7,14 +7,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from msgspec import json
-
 from shoal.node.modules.time_series.loops import sample_text_loops
 from shoal.node.modules.time_series.timeline import Sample, Samples
-from shoal.plugin import Call, Encodable, Pairs, Reply, Status, encode_reply
+from shoal.plugin import Call, Encodable, Pairs, Reply, Status
 
 _SAMPLES_AT_ONCE = 1024
-_as_json = json.Encoder().encode
+_framed = sample_text_loops.frame_samples
 
 
 def samples_reply(samples: Samples) -> Reply:
@@ -37,11 +35,6 @@ def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
         return b"*%d\r\n%b" % (len(times), _framed(times, values, resp))
     parts = [slice(start, start + _SAMPLES_AT_ONCE) for start in range(0, len(times), _SAMPLES_AT_ONCE)]
     return b"".join([b"*%d\r\n" % len(times), *(_framed(times[part], values[part], resp) for part in parts)])
-
-
-def _framed(times: array[int], values: array[float], resp: int) -> bytes:
-    """msgspec finds the shortest digits of a double about ten times faster than `repr`."""
-    return bytes(sample_text_loops.frame_samples(times, values, _as_json(values.tolist()), resp))
 
 
 def _framed_rows(times: array[int], values: array[float], resp: int) -> Iterator[bytes]:
@@ -67,28 +60,9 @@ def by_key(call: Call, rows: Iterable[tuple[bytes, list[Reply]]]) -> Reply:
     return Pairs(list(rows)) if call.protocol == 3 else [[key, *row] for key, row in rows]
 
 
-# --- many series ---------------------------------------------------------------------------------------
-# Their replies are built as bytes, because an `Encodable` in each row would cost more than reading it.
+def series_reply(resp: int, rows: Sequence[Sequence[Any]], endings: list[bytes], size: int = 1) -> Reply:
+    """Like `by_key`, for rows that begin with a key and labels. An ending has `size` further elements.
 
-
-def encode_last_samples(call: Call, samples: Sequence[Sample | None]) -> list[bytes]:
-    present = list(filter(None, samples))
-    times, values = array("Q", [each[0] for each in present]), array("d", [each[1] for each in present])
-    framed = iter(_framed(times, values, call.protocol).split(b"*")[1:])  # only their headers have a star
-    return [b"*" + next(framed) if each else b"*0\r\n" for each in samples]
-
-
-def series_reply(
-    call: Call, rows: Sequence[Sequence[Any]], endings: Sequence[bytes], ending_size: int = 1
-) -> Reply:
-    """Like `by_key`, for rows that begin with a key and labels. An ending has the further elements."""
-    resp = call.protocol
-    if resp == 3:
-        head, form = b"%%%d\r\n" % len(rows), b"$%%d\r\n%%b\r\n*%d\r\n%%b" % (1 + ending_size)
-    else:
-        head, form = b"*%d\r\n" % len(rows), b"*%d\r\n$%%d\r\n%%b\r\n%%b" % (2 + ending_size)
-    parts, no_labels = [head], encode_reply(labels_reply(call, ()), resp)
-    for row, ending in zip(rows, endings, strict=True):
-        labels = encode_reply(labels_reply(call, row[1]), resp) if row[1] else no_labels
-        parts += form % (len(row[0]), row[0], labels), ending
-    return Encodable.of_parts([b"".join(parts)])
+    The reply is built as bytes, because an `Encodable` in each row would cost more than reading it.
+    """
+    return Encodable.of_parts([sample_text_loops.frame_series(rows, endings, size, resp)])

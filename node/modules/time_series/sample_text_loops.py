@@ -5,6 +5,10 @@ from __future__ import annotations
 
 import math
 from array import array
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec import json
 
 from shoal.node.modules.time_series import sample_casts
 
@@ -13,6 +17,10 @@ _MAX_TIMESTAMP = 0x7FFFFFFFFFFFFFFF
 _MAX_SAMPLE_BYTES = 72
 _MAX_WHOLE = 2.0**62
 _NAN = float("nan")
+_ONE_WORD, _ONE_DOUBLE = array("Q", [0]), array("d", [0])
+_LINES = [b"%d\r\n" % number for number in range(256)]
+_as_json = json.Encoder().encode
+"""It finds the shortest digits of a double about ten times faster than `repr`."""
 
 
 def parse_timestamp(text: bytes) -> int:
@@ -52,8 +60,44 @@ def _end_of_digits(data: bytes, at: int, size: int) -> int:
     return at
 
 
-def frame_samples(times: array[int], values: array[float], numbers: bytes, resp: int) -> bytearray:
-    """Encode each sample as an array of two. `numbers` has the values in their fewest digits, as JSON."""
+def frame_series(rows: Sequence[Sequence[Any]], endings: list[bytes], ending_size: int, resp: int) -> bytes:
+    """Encode rows that begin with a key and labels. Each has an ending, with its further elements."""
+    framed = [b"%" if resp == 3 else b"*", _line(len(rows))]
+    header = b"*" + _line(ending_size + (1 if resp == 3 else 2))
+    for index in range(len(rows)):
+        key, labels = rows[index][0], rows[index][1]
+        if resp == 3:
+            parts = [b"$", _line(len(key)), key, b"\r\n", header, b"%", _line(len(labels))]
+        else:
+            parts = [header, b"$", _line(len(key)), key, b"\r\n*", _line(len(labels))]
+        for name, value in labels:
+            parts += b"$" if resp == 3 else b"*2\r\n$", _line(len(name)), name
+            if value is None:
+                parts.append(b"\r\n_\r\n" if resp == 3 else b"\r\n$-1\r\n")
+            else:
+                parts += b"\r\n$", _line(len(value)), value, b"\r\n"
+        framed += b"".join(parts), endings[index]  # one join of all would take 80 bytes for each part
+    return b"".join(framed)
+
+
+def _line(number: int) -> bytes:
+    return _LINES[number] if number < len(_LINES) else b"%d\r\n" % number
+
+
+def frame_each(samples: list[Any], resp: int) -> list[bytes]:
+    """Encode each sample by itself. None becomes an empty array."""
+    times, values = _ONE_WORD * len(samples), _ONE_DOUBLE * len(samples)
+    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    for index in range(len(samples)):
+        if samples[index]:
+            time_at[index], value_at[index] = samples[index]
+    framed = frame_samples(times, values, resp).split(b"*")  # only their headers have a star
+    return [b"*" + framed[at + 1] if samples[at] else b"*0\r\n" for at in range(len(samples))]
+
+
+def frame_samples(times: array[int], values: array[float], resp: int) -> bytes:
+    """Encode each sample as an array of two."""
+    numbers = _as_json(values.tolist())
     time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
     count = min(len(times), len(values))
     framed = bytearray(count * _MAX_SAMPLE_BYTES)
@@ -79,8 +123,7 @@ def frame_samples(times: array[int], values: array[float], numbers: bytes, resp:
         out[at], out[at + 1] = _CR, _LF
         at += 2
         start = end + 1
-    del framed[at:]
-    return framed
+    return bytes(out[:at])
 
 
 def _write_number(out: bytearray, at: int, data: bytes, start: int, end: int, value: float, resp: int) -> int:

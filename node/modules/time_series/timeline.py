@@ -156,7 +156,10 @@ class Reader:
         timeline = self._timeline
         if low >= timeline.tail.first_time or len(timeline.chunks) == 1:  # most reads want recent samples
             return range(len(timeline.chunks) - 1, len(timeline.chunks))
-        return range(timeline.index_of(low), timeline.index_of(high) + 1)
+        first = 0 if low <= timeline.chunks[0].last_time else timeline.index_of(low)
+        return range(
+            first, len(timeline.chunks) if high >= timeline.tail.last_time else timeline.index_of(high) + 1
+        )
 
     def batches(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Samples]:
         """Yield the samples from `low` to `high`, a chunk at a time. The caller may change them."""

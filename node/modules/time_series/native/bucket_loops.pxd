@@ -54,9 +54,12 @@ cdef class Bucket:
 
     @cython.locals(
         time_at=Words, value_at=Doubles, index=Py_ssize_t, time=uint64_t, value=double, start=uint64_t,
-        is_reported=bint, result=double,
+        is_reported=bint, result=double, size=Py_ssize_t,
     )
     cpdef void aggregate(self, times, values, starts, results) except *
+
+    @cython.locals(total=double, squares=double, low=double, high=double, index=Py_ssize_t, value=double)
+    cdef Py_ssize_t _add_run(self, Words time_at, Doubles value_at, Py_ssize_t first, Py_ssize_t size) noexcept
 
 
 cdef double _span(uint64_t start, uint64_t end) noexcept

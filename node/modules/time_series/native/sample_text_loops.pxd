@@ -15,6 +15,8 @@ cdef uint8_t _ZERO, _NINE, _POINT, _MINUS, _PLUS, _COMMA, _SMALL_E, _CAPITAL_E, 
 cdef uint64_t _MAX_TIMESTAMP
 cdef int _MAX_SAMPLE_BYTES
 cdef double _MAX_WHOLE, _NAN
+cdef object _ONE_WORD, _ONE_DOUBLE, _as_json
+cdef list _LINES
 
 
 @cython.locals(data=Input, size=Py_ssize_t, number=uint64_t, at=Py_ssize_t)
@@ -30,9 +32,19 @@ cdef Py_ssize_t _end_of_digits(Input data, Py_ssize_t at, Py_ssize_t size) noexc
 @cython.locals(
     time_at=Words, value_at=Doubles, count=Py_ssize_t, framed=bytearray, data=Input, size=Py_ssize_t,
     start=Py_ssize_t, end=Py_ssize_t, out=Output, at=Py_ssize_t, index=Py_ssize_t,
-    time=uint64_t, value=double,
+    time=uint64_t, value=double, numbers=bytes,
 )
-cpdef bytearray frame_samples(times, values, bytes numbers, int resp)
+cpdef bytes frame_samples(times, values, int resp)
+
+
+@cython.locals(framed=list, parts=list, index=Py_ssize_t)
+cpdef bytes frame_series(rows, list endings, int ending_size, int resp)
+
+cdef bytes _line(Py_ssize_t number)
+
+
+@cython.locals(time_at=Words, value_at=Doubles, index=Py_ssize_t, framed=list)
+cpdef list frame_each(list samples, int resp)
 
 
 @cython.locals(
