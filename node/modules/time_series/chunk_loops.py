@@ -153,6 +153,9 @@ class Chunk:
             self.last_word = number >> 64 - used if used else 0
         self.bits += width
 
+    def last_sample(self) -> tuple[int, float] | None:
+        return (self.last_time, self.last_value) if self.count else None
+
     def words(self) -> array[int]:
         words = self.full_words[:]
         if self.bits & 63:
@@ -222,7 +225,8 @@ def unpack(
             trailing = max(64 - leading - block, 0)
             at += _PLACE_BITS
         if head & 1:
-            bits ^= _low_bits(_peek(data, length, at), block) << trailing & _ALL
+            head = _peek(data, length, at) if head & 2 or block > 61 else head >> 2  # it has at least 63 bits
+            bits ^= _low_bits(head, block) << trailing & _ALL
             at += block
         time = (time + step) & _ALL
         time_at[index], value_at[index] = time, sample_casts.double_of(bits)

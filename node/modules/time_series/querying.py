@@ -12,13 +12,13 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from shoal.node.modules.parse_cache import ParseCache
+from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
 from shoal.node.modules.time_series.labels import Filter, Labels, parse_filters
 from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import RangeParser, RangeQuery
 from shoal.node.modules.time_series.ranges import read_for_group, read_range, reduced
-from shoal.node.modules.time_series.reading import last_sample
 from shoal.node.modules.time_series.replies import encode_samples, series_reply
 from shoal.node.modules.time_series.series import Series, SeriesIndex
 from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery, encode_reply
@@ -117,11 +117,12 @@ def get_many(call: Call, *words: bytes) -> Reply:
     shown, filters, has_latest = _GETS[words]
 
     def part() -> list[Any]:
-        db = call.db
-        return [
-            (key, shown.of(series.labels), last_sample(db, series, has_latest=has_latest))
-            for key, series in _matching(call, filters, shown.names)
-        ]
+        rows = []
+        for key, series in _matching(call, filters, shown.names):
+            latest = open_bucket(call.db, series) if has_latest else None
+            labels = () if shown is _NO_LABELS else shown.of(series.labels)
+            rows.append((key, labels, latest or series.timeline.tail.last_sample()))
+        return rows
 
     def reply(rows: list[Any]) -> Reply:
         resp = call.protocol

@@ -43,12 +43,13 @@ def _read_buckets(
     batches: Iterator[Samples],
     empty: EmptyBuckets,
 ) -> Samples:
+    span: list[int] = []
     if aggregation.reports_empty:
-        span: list[int] = []
-        columns = _aggregated(reader, query, aggregation, _noting_span(batches, span))
-        columns = {kind: empty.fill(reader, query, kind, column, span) for kind, column in columns.items()}
-    else:
-        columns = _aggregated(reader, query, aggregation, batches)
+        batches = _noting_span(batches, span)
+    columns = bucket_loops.aggregated(batches, query, reader, _neighbor)
+    if aggregation.reports_empty:
+        for kind, column in columns.items():
+            columns[kind] = empty.fill(reader, query, kind, column, span)
     starts, values = columns[aggregation.kinds[0]]
     if len(aggregation.kinds) > 1:
         starts, values = _all_starts(columns, query), array("d")
@@ -57,7 +58,7 @@ def _read_buckets(
     elif len(starts) > query.count:
         del starts[query.count :], values[query.count :]
     if aggregation.shift:
-        starts = array("Q", [start + aggregation.shift for start in starts])
+        starts = array("Q", map(aggregation.shift.__add__, starts))
     return starts, values
 
 
@@ -103,40 +104,7 @@ def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Sample
         yield batch
 
 
-def _aggregated(
-    reader: Reader, query: RangeQuery, aggregation: Aggregation, batches: Iterator[Samples]
-) -> dict[int, Samples]:
-    """Return the buckets of each aggregator. The samples are decoded once for all."""
-    columns: dict[int, Samples] = {}
-    batch, buckets = next(batches, None), []
-    for kind in aggregation.kinds:
-        if batch is not None and kind not in columns:
-            bucket = bucket_loops.Bucket(kind, aggregation.duration, aggregation.alignment)
-            bucket.earliest, bucket.latest = query.low, query.high
-            bucket.move_to(batch[0][0])
-            if bucket.is_weighted() and (previous := _neighbor(reader, bucket, is_later=query.is_reversed)):
-                bucket.precede(*previous)
-            buckets.append(bucket)
-        columns[kind] = no_samples()
-    while batch is not None:
-        has_enough = False
-        for bucket in buckets:
-            starts, results = columns[bucket.kind]
-            bucket.aggregate(batch[0], batch[1], starts, results)
-            has_enough |= len(starts) >= query.count
-        if has_enough:
-            return columns
-        batch = next(batches, None)
-    for bucket in buckets:
-        if bucket.count:
-            starts, results = columns[bucket.kind]
-            following = bucket.is_weighted() and _neighbor(reader, bucket, is_later=not query.is_reversed)
-            starts.append(bucket.start)
-            results.append(bucket.close(*following) if following else bucket.result())
-    return columns
-
-
-def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, *, is_later: bool) -> Sample | None:
+def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, is_later: bool) -> Sample | None:
     """Return the nearest sample beyond an end of the range."""
     if is_later:
         return reader.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)

@@ -11,8 +11,7 @@ from shoal.node.modules.time_series.range_query import RangeParser
 from shoal.node.modules.time_series.ranges import read_range
 from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
 from shoal.node.modules.time_series.series import Series, as_series
-from shoal.node.modules.time_series.timeline import Sample
-from shoal.plugin import Call, CommandError, Database, Reply, Status
+from shoal.plugin import Call, CommandError, Reply, Status
 
 _RANGE, _REVRANGE = RangeParser("ts.range", is_reversed=False), RangeParser("ts.revrange", is_reversed=True)
 
@@ -22,19 +21,11 @@ def get(call: Call, key: bytes, *words: bytes) -> Reply:
         raise wrong_arity("ts.get")
     series = call.db.read(key)
     if type(series) is Series and not words:
-        tail = series.timeline.tail
-        return sample_reply(call, (tail.last_time, tail.last_value)) if tail.count else []
+        return sample_reply(call, series.timeline.tail.last_sample())
     series = as_series(series)
     if words[0].upper() != b"LATEST":
         raise CommandError("ERR TSDB: wrong 3rd argument")
-    return sample_reply(call, last_sample(call.db, series, has_latest=True))
-
-
-def last_sample(db: Database, series: Series, *, has_latest: bool) -> Sample | None:
-    if has_latest and (latest := open_bucket(db, series)) is not None:
-        return latest
-    tail = series.timeline.tail
-    return (tail.last_time, tail.last_value) if tail.count else None
+    return sample_reply(call, open_bucket(call.db, series) or series.timeline.tail.last_sample())
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:

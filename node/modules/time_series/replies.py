@@ -22,10 +22,7 @@ def samples_reply(samples: Samples) -> Reply:
 def sample_reply(call: Call, sample: Sample | None) -> Reply:
     if sample is None or call.protocol == 3:
         return sample or []
-    time, value = sample
-    if 1 <= abs(value) < 1e16:  # Python prints these in the same way
-        return [time, Status(b"%d" % value if value.is_integer() else b"%r" % value)]
-    return Encodable(partial(_framed, array("Q", [time]), array("d", [value])))
+    return [sample[0], Status(sample_text_loops.value_text(sample[1]))]
 
 
 def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:

@@ -60,6 +60,15 @@ def _end_of_digits(data: bytes, at: int, size: int) -> int:
     return at
 
 
+def value_text(value: float) -> bytes:
+    """Return a value as RESP2 has it."""
+    if 1 <= abs(value) < 1e15:  # JSON has these in the same way, but for `.0`
+        return _as_json(value)[:-2] if value == math.floor(value) else _as_json(value)
+    values = _ONE_DOUBLE[:]
+    values[0] = value
+    return frame_samples(_ONE_WORD, values, 2)[len(b"*2\r\n:0\r\n+") : -2]
+
+
 def frame_series(rows: Sequence[Sequence[Any]], endings: list[bytes], ending_size: int, resp: int) -> bytes:
     """Encode rows that begin with a key and labels. Each has an ending, with its further elements."""
     framed = [b"%" if resp == 3 else b"*", _line(len(rows))]

@@ -302,3 +302,22 @@ def test_in_durable_mode_a_failover_keeps_the_open_bucket():
     cluster.run_until(lambda: cluster.is_settled() and cluster.owner_of(0) is not old, "a failover")
     cluster.ask(cluster.owner_of(0), "TS.ADD", RAW, 21, 1)
     assert sums_of(cluster) == {0: "1", 10: "2", 20: "1"}
+
+
+# --- repeated queries ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("COUNT 1", [[1], [2]]),
+        ("filter_by_ts 1 3", [[1, 3], [3]]),
+        ("align start AGGREGATION sum 2", [[1, 3], [2]]),
+    ],
+)
+def test_the_same_options_apply_to_each_interval(options, expected):
+    node = Node(1)
+    for time in (1, 2, 3):
+        node("TS.ADD", "s", time, 1)
+    ranges = [node("TS.RANGE", "s", start, "+", *options.split()) for start in (1, 2)]
+    assert [[time for time, _ in samples] for samples in ranges] == expected

@@ -12,6 +12,7 @@ ctypedef double* Doubles
 cdef int _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _VAR_S, _TWA
 cdef int _COUNT_NAN, _COUNT_ALL
 cdef double _LARGEST, _NAN
+cdef object _NO_TIMES, _NO_VALUES
 
 
 @cython.final
@@ -59,8 +60,13 @@ cdef class Bucket:
     cpdef void aggregate(self, times, values, starts, results) except *
 
     @cython.locals(total=double, squares=double, low=double, high=double, index=Py_ssize_t, value=double)
-    cdef Py_ssize_t _add_run(self, Words time_at, Doubles value_at, Py_ssize_t first, Py_ssize_t size) noexcept
+    cdef Py_ssize_t _add_run(
+        self, Words time_at, Doubles value_at, Py_ssize_t first, Py_ssize_t size
+    ) noexcept
 
+
+@cython.locals(bucket=Bucket, buckets=list, columns=dict, batch=tuple, most=Py_ssize_t)
+cpdef dict aggregated(batches, query, reader, neighbor)
 
 cdef double _span(uint64_t start, uint64_t end) noexcept
 cpdef double height_at(

@@ -40,6 +40,7 @@ cpdef bytes frame_samples(times, values, int resp)
 @cython.locals(framed=list, parts=list, index=Py_ssize_t)
 cpdef bytes frame_series(rows, list endings, int ending_size, int resp)
 
+cpdef bytes value_text(double value)
 cdef bytes _line(Py_ssize_t number)
 
 
