@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.catalog import Catalog, check_built, named_entry
+from shoal.node.modules.search.catalog import Catalog, check_built, is_spread, named_entry
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.definition import TAG
@@ -32,6 +32,8 @@ def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
 
 def _search(call: Call, words: Sequence[bytes], parse: Callable[[], Search]) -> Reply:
     def attempt(search: Search) -> Reply:
+        if not is_spread(call):
+            return search.merge(call, [search.part(call)])
         part, merge = partial(search.part, call), partial(search.merge, call)
         command, in_steps = (b"FT.SEARCH", *words), InSteps(None, search.timeout_ms)
         return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)

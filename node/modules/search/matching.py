@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
 
 from shoal.node.modules.search.catalog import check_built, entry_to_query
-from shoal.node.modules.search.declarations import (
-    DEFAULT_DIALECT,
-    MAX_EXPANSIONS,
-    MAX_TIMEOUT,
-    MIN_PREFIX,
-    TIMEOUT,
-)
+from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
 from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.chinese import is_segmented
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
@@ -40,8 +34,15 @@ class QueryRequest:
     new_planner: Callable[..., Planner] = Planner
 
     def __init__(
-        self, call: Call, name: bytes, text: bytes, options: Options, budget: Budget | None = None
+        self,
+        call: Call,
+        name: bytes,
+        text: bytes,
+        options: Options,
+        budget: Budget | None = None,
+        parameters: Mapping[bytes, bytes] | None = None,
     ) -> None:
+        parameters = parameters or options.parameters
         found = entry_to_query(call, name)
         if found is None:
             raise CommandError(f"{shown(name)}: no such index")
@@ -52,9 +53,9 @@ class QueryRequest:
         stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
         if is_segmented(options.language or self.definition.language) and not options.is_verbatim:
             synonyms = found.synonyms.groups_of
-            query = ChineseParser(text, self.dialect, options.parameters, stop_words, synonyms).query()
+            query = ChineseParser(text, self.dialect, parameters, stop_words, synonyms).query()
         else:
-            query = parse_query(text, self.dialect, options.parameters, stop_words)
+            query = parse_query(text, self.dialect, parameters, stop_words)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []
@@ -62,7 +63,7 @@ class QueryRequest:
         self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
-        self.progress = Progress(call, self.check, MIN_PREFIX(call), MAX_EXPANSIONS(call))
+        self.progress = Progress(call, self.check)
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import lru_cache
+from collections.abc import Mapping
 
+from shoal.node.modules.parse_cache import ParseCache
 from shoal.node.modules.search.index.places import METERS
+from shoal.node.modules.search.layout import Layout
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
@@ -18,12 +19,10 @@ from shoal.node.modules.search.query.nodes import Node, Range
 from shoal.node.modules.search.query.parser import circle
 from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.showing.styles import Styles
-from shoal.node.modules.search.words import Words, shown, to_number
+from shoal.node.modules.search.words import Words, shown, to_count, to_number
 from shoal.plugin import CommandError
 
 MAX_FILTERS, MAX_RETURNED = 4096, 50_000
-
-_MAX_CACHED_BYTES = 1024
 
 
 class SearchOptions(Options):
@@ -36,6 +35,8 @@ class SearchOptions(Options):
     no_content = with_scores = with_payloads = with_sort_keys = with_count = False
     explains_scores = expands_json = False
     styles: Styles | None = None
+    layout: Layout | None = None
+    """For the index that was last searched with these options."""
 
     def read_limit(self, words: Words) -> None:
         self.offset, self.limit = read_limit(words)
@@ -125,24 +126,30 @@ def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
     return options
 
 
-_usual_options = lru_cache(256)(_parse_options)
-"""An application sends many queries with the same few options. Nothing changes them once they are read."""
+def _parse_around_parameters(words: tuple[bytes, ...]) -> SearchOptions | None:
+    """The first PARAMS lacks its arguments. Returns None for an error, as when that word is an argument."""
+    at = words.index(b"PARAMS")
+    try:
+        options = _parse_options(words[:at], words[at + 1 :])
+    except CommandError:
+        return None
+    return None if options.parameters else options
 
 
-def _are_few(words: tuple[bytes, ...]) -> bool:
-    return len(words) < 100 and sum(map(len, words)) <= _MAX_CACHED_BYTES
+_OPTIONS, _AROUND_PARAMETERS = ParseCache(_parse_options), ParseCache(_parse_around_parameters)
 
 
-def options_of(words: tuple[bytes, ...]) -> SearchOptions:
-    """PARAMS differs from query to query, but the options around it do not."""
-    if b"PARAMS" not in words:
-        return _usual_options(words) if _are_few(words) else _parse_options(words)
-    start, options = words.index(b"PARAMS"), SearchOptions()
-    rest = Words(words[start + 1 :])
-    with suppress(CommandError):  # the word may be the argument of another option
-        options.read_parameters(rest)
-        before, after = words[:start], words[start + 1 + rest.position :]
-        if _are_few(before + after) and not (usual := _usual_options(before, after)).parameters:
-            vars(options).update(vars(usual))
-            return options
-    return _parse_options(words)
+def options_of(words: tuple[bytes, ...]) -> tuple[SearchOptions, Mapping[bytes, bytes]]:
+    """Return the options and the parameters. Those differ from query to query, but the options do not."""
+    if b"PARAMS" in words[:-1]:
+        at = words.index(b"PARAMS") + 1
+        count = to_count(words[at]) or 0
+        pairs, parameters = words[at + 1 : at + 1 + count], {}
+        for place in range(1, len(pairs), 2):
+            parameters[pairs[place - 1]] = pairs[place]
+        if 0 < count == 2 * len(parameters):
+            usual = _AROUND_PARAMETERS[words[:at] + words[at + 1 + count :]]
+            if usual is not None:
+                return usual, parameters
+    options = _OPTIONS[words]
+    return options, options.parameters

@@ -8,12 +8,14 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from shoal.node.modules.parse_cache import MAX_BYTES
 from shoal.node.modules.search.catalog import is_spread
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.definition import NUMERIC
-from shoal.node.modules.search.documents import JsonDocument, read_document, source_of, stored_document
+from shoal.node.modules.search.documents import JsonDocument, read_document, stored_document
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.layout import KEY_NAME, Layout
 from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
 from shoal.node.modules.search.query.progress import FIRST_BATCH
 from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
@@ -31,7 +33,6 @@ Row: TypeAlias = Sequence[Any]
 KEY, SCORE, SORT_VALUE, SERIAL, DISTANCE, PAYLOAD, CONTENT, EXPLANATION = range(8)
 """The columns of a row. `CONTENT` has alternating names and values. Only EXPLAINSCORE adds the last."""
 
-_KEY_NAME = b"__key"
 _ROWS_PER_CHECK = 64
 _MAX_RANKED = 10_000
 """Up to this many distinct strings are sorted, so that numpy can compare their ranks."""
@@ -47,8 +48,9 @@ class Search(QueryRequest):
         """`words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
-        options = self.options = options_of(tuple(words[1:]))
-        super().__init__(call, name, words[0], options)
+        options, parameters = options_of(tuple(words[1:]))
+        self.options = options
+        super().__init__(call, name, words[0], options, None, parameters)
         self.limit = search_limit(call, options.offset, options.limit, is_given=options.has_limit)
         if options.filters:
             self.add_filters(list(options.filters))
@@ -195,24 +197,23 @@ class Search(QueryRequest):
             hashes = map(db.read_hash, keys[skipped:])
             contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
             return payloads, contents
-        returned, as_array = self._returned(distances), self._as_arrays
-        hidden = definition.hidden_fields
-        returned = [each for each in returned if each[1] not in hidden]
+        layout, hidden = self._layout(), definition.hidden_fields
+        returned, as_array = layout.fields, self._as_arrays
         needs_documents = is_whole or bool(returned) or options.with_payloads
         room = MAX_AGGREGATE_MEMORY(call) or inf  # RETURN can name one large field many times
         for number in range(skipped, len(keys)):
             if number % _ROWS_PER_CHECK == _ROWS_PER_CHECK - 1:
                 self.check()
             content = contents[number] = []
-            for name, column in distances.items():
-                if not isnan(column[number]):
-                    content += name, (exact if options.expands_json else rounded)(column[number])
+            for name in layout.distances:
+                if not isnan(distance := distances[name][number]):
+                    content += name, (exact if options.expands_json else rounded)(distance)
             document = read_document(db, keys[number], is_json) if needs_documents else None
             if document is None:
                 continue
             for name, path, is_numeric in returned:
                 text = document.text(path, as_array)
-                if text is None and path == _KEY_NAME:
+                if text is None and path == KEY_NAME:
                     text = keys[number]
                 elif text is not None and is_numeric and not text.isdigit():
                     text = _normalized(text)
@@ -228,23 +229,13 @@ class Search(QueryRequest):
                 payloads[number] = document.text(definition.payload_field, False)
         return payloads, contents
 
-    def _returned(self, distances: dict[bytes, Any]) -> list[tuple[bytes, bytes, bool]]:
-        """Return the name and path of each field to show, and if it is a number. Drops unwanted distances."""
-        options, fields = self.options, self.definition.by_name
-        wanted = options.returned
-        if wanted is None:
-            sort_by = options.sort_by
-            wanted = [(sort_by, sort_by)] if self.definition.is_json and sort_by in fields and sort_by else []
-        else:
-            for name in distances.keys() - {path for path, _ in wanted}:
-                del distances[name]
-        result = {}
-        for path, name in wanted:
-            if path not in distances and (source := source_of(self.definition, path)):
-                result[name] = name, *source
-            elif path == _KEY_NAME:
-                result[name] = name, path, False
-        return list(result.values())
+    def _layout(self) -> Layout:
+        options, layout = self.options, self.options.layout
+        if layout is None or not layout.is_for(self.definition, self.distance_names):
+            layout = Layout(self.definition, self.distance_names, options.returned, options.sort_by)
+            if sum(map(len, self.distance_names)) <= MAX_BYTES:
+                options.layout = layout
+        return layout
 
     # --- on the node that was asked ----------------------------------------------------------------
 
@@ -302,7 +293,7 @@ class Search(QueryRequest):
         return result
 
     def _expanded(self, fields: dict[bytes, bytes]) -> dict[bytes, Reply]:
-        keys = [name for path, name in self.options.returned or () if path == _KEY_NAME]
+        keys = [name for path, name in self.options.returned or () if path == KEY_NAME]
         return {
             name: float(text) if name in self.distance_names else expanded(text, self.budget)
             for name, text in fields.items()

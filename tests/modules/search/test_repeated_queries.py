@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.node.modules.parse_cache import MAX_ENTRIES, ParseCache
 from shoal.node.modules.search.query.parser import parse_query
+from shoal.plugin import CommandError
 from tests.modules.search.support import Searcher, blob
 
 PIECES = (b" ", b" ", b"a", b"The", b"1", b"e", b"_", b"w", b"ismissing", b"inf", "É".encode(), b"\xff")
@@ -52,3 +56,47 @@ def test_an_expression_counts_for_the_query_that_runs_it(node):
     node("CONFIG", "SET", "search-max-aggregate-memory", 5 << 20)
     with pytest.raises(AssertionError, match="need more memory"):
         node.rows(query)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"@t:$a @n:[$b 9]",
+        b"(@g:{$a})=>[KNN $b @v $v AS $a]",
+        b"@t:$v=>[KNN 1 @v $v]",
+        b"@v:[VECTOR_RANGE $b $v]=>{$weight: $b}",
+        b"hat @v:[VECTOR_RANGE $b $v]",
+        b"@v:[VECTOR_RANGE 1 $a]=>[KNN 1 @v $v]",
+        b"*=>[KNN $a @v $absent]",
+        b"*=>[KNN 1 @v $absent]",
+    ],
+)
+def test_parameters_mean_what_they_mean_in_a_long_query(text):
+    def parsed(text, parameters):
+        try:
+            query = parse_query(text, 2, parameters, frozenset())
+        except CommandError as error:
+            return error.text
+        return query, query.root.weight
+
+    for values in product((b"1", b"2", b"", b"x" * 99, b"y" * 99), repeat=3):
+        parameters = dict(zip((b"a", b"b", b"v"), values, strict=True))
+        assert parsed(text, parameters) == parsed(text + b" " * 300, parameters)
+
+
+def test_the_same_options_follow_the_schema_and_the_query(node):
+    def first(alias):
+        return node.rows(
+            f"FT.SEARCH i '*=>[KNN 1 @v $v AS {alias}]' RETURN 2 d x DIALECT 2 PARAMS 2 v", blob(0)
+        )[0]
+
+    assert [first("d"), first("e")] == [{b"d": b"0"}, {}]
+    node.run("FT.ALTER i SCHEMA ADD t AS x TAG")
+    assert first("e") == {b"x": b"the hat"}
+
+
+def test_only_a_few_short_options_are_kept():
+    cache = ParseCache(len)
+    assert [cache[b"x" * 2000,], cache[(b"",) * 200], len(cache)] == [1, 200, 0]
+    assert all(cache[b"%d" % number,] for number in range(1000))
+    assert len(cache) == MAX_ENTRIES

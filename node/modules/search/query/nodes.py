@@ -131,6 +131,12 @@ class Similar(Node):
     spellings: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
     """The name of each setting as the query has it. For FT.EXPLAIN."""
 
+    def with_blob(self, blob: bytes) -> Similar:
+        """Quicker than `replace`, which would also lose the attributes."""
+        copy = object.__new__(Similar)
+        copy.__dict__ = {**self.__dict__, "blob": blob}
+        return copy
+
 
 @dataclass
 class Query:

@@ -19,7 +19,6 @@ import re
 from collections.abc import Container, Mapping, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import Any
 
 from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.places import METERS, is_on_earth
@@ -50,6 +49,7 @@ from shoal.node.modules.search.query.scanner import (
     COMPARISONS,
     DOLLAR,
     END,
+    MAX_QUERY_BYTES,
     MAX_TOKENS,
     Scanner,
     not_a_number,
@@ -60,7 +60,7 @@ from shoal.plugin import CommandError
 MAX_DEPTH = 128
 
 _ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
-_MAX_CACHED_BYTES = 256
+_MAX_CACHED_BYTES, _MAX_CACHED_PARAMETERS, _MAX_CACHED_PARAMETER_BYTES = 256, 16, 64
 _CLOSERS = frozenset((END, b")", b"|"))
 _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", *SVS_SETTINGS)
 
@@ -75,10 +75,20 @@ def parse_query(
             return Query(_combined(And, words), [])
         if DOLLAR not in text:
             return _usual_query(text, dialect, stop_words)
-        if len(parameters) == text.count(DOLLAR) == 1 and text.find(b"=>") >= 0:
-            ((name, blob),) = parameters.items()
-            if len(name) < len(text) and (node := _usual_nearest(text, dialect, name, stop_words)):
-                node = Similar(**dict[str, Any](vars(node), blob=blob))  # quicker than `replace`
+        if len(parameters) <= _MAX_CACHED_PARAMETERS:
+            short = [
+                each
+                for each in parameters.items()
+                if len(each[0]) + len(each[1]) <= _MAX_CACHED_PARAMETER_BYTES
+            ]
+            query = _without_vector(text, dialect, tuple(short), stop_words)
+            if query is not None and not query.similar:
+                return query
+            if (
+                query is not None
+                and 0 < len(blob := parameters.get(query.similar[0].parameter, b"")) <= MAX_QUERY_BYTES
+            ):
+                node = query.similar[0].with_blob(blob)
                 return Query(node, [node])
     return _Parser(text, dialect, parameters, stop_words).query()
 
@@ -89,13 +99,20 @@ def _usual_query(text: bytes, dialect: int, stop_words: frozenset[bytes]) -> Que
 
 
 @lru_cache(256)
-def _usual_nearest(text: bytes, dialect: int, name: bytes, stop_words: frozenset[bytes]) -> Similar | None:
-    """An application sends the same KNN query with many vectors. Returns None for another kind of query."""
+def _without_vector(
+    text: bytes, dialect: int, parameters: tuple[tuple[bytes, bytes], ...], stop_words: frozenset[bytes]
+) -> Query | None:
+    """An application sends the same query with many vectors.
+
+    Returns None if the query is wrong, needs further parameters, or has a vector below its root.
+    """
     try:
-        root = _Parser(text, dialect, {name: b""}, stop_words).query().root
+        query = _VectorlessParser(text, dialect, dict(parameters), stop_words).query()
     except CommandError:
         return None
-    return root if isinstance(root, Similar) and root.count is not None else None
+    return (
+        query if not query.similar or (len(query.similar) == 1 and query.similar[0] is query.root) else None
+    )
 
 
 def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:
@@ -306,7 +323,7 @@ class _Parser(Scanner):
         if keyword == b"VECTOR_RANGE" and self.dialect > 1:
             self.take()
             radius = self.number()
-            self._similar.append(Similar(field, *self.parameter(), radius=radius))
+            self._similar.append(Similar(field, *self._vector(), radius=radius))
             return self._similar[-1]
         if self.dialect > 1 and keyword[:1].isalpha() and to_number(keyword) is None:
             raise self._unknown_operation()
@@ -343,6 +360,9 @@ class _Parser(Scanner):
 
     # --- vectors and attributes --------------------------------------------------------------------
 
+    def _vector(self) -> tuple[bytes, bytes]:
+        return self.parameter()
+
     def _is_at_nearest(self) -> bool:
         return self.token == b"=>" and self.dialect > 1
 
@@ -355,7 +375,7 @@ class _Parser(Scanner):
         if self.token[0] != DOLLAR and to_count(self.token) is None:
             raise self.error()
         token, text = self.token, self.word()
-        field, parameter = self.field(), self.parameter()
+        field, parameter = self.field(), self._vector()
         if (count := to_count(text)) is None:
             raise not_a_number(token, text)
         node = Similar(field, *parameter, count=count, filter=among)
@@ -381,6 +401,11 @@ class _Parser(Scanner):
             if not self.skip(b";"):
                 break
         self.expect(b"}")
+
+
+class _VectorlessParser(_Parser):
+    def _vector(self) -> tuple[bytes, bytes]:
+        return self.parameter_name(), b""
 
 
 class ChineseParser(_Parser):

@@ -11,12 +11,14 @@ Why it ends: attempts are limited, and the last one does not give up.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
+from functools import cached_property
 from itertools import chain
 from typing import Any, TypeAlias
 
 import numpy as np
 from sortedcontainers import SortedList
 
+from shoal.node.modules.search.declarations import MAX_EXPANSIONS, MIN_PREFIX
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -59,10 +61,8 @@ class Notes:
 class Progress:
     """What the earlier attempts at one query have found. A `subject` names a loop in all attempts."""
 
-    def __init__(self, call: Call, check: Callable[[], None], min_affix: int, max_terms: int) -> None:
-        self.min_affix, self.max_terms = min_affix, None if max_terms <= 0 else max_terms
-        """The limits of a pattern, which stay the same through all attempts."""
-        self._clock_ns, self.check = call.clock_ns, check
+    def __init__(self, call: Call, check: Callable[[], None]) -> None:
+        self._call, self._clock_ns, self.check = call, call.clock_ns, check
         self._keyspace, self.began_ms = call.keyspace, call.now_ms
         self._ends_ns: int | None = None
         self._paused_loops, self._batch = 0, FIRST_BATCH
@@ -70,6 +70,15 @@ class Progress:
         self._combined: dict[Hashable, Notes] = {}
         self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
         """The terms that were found, and those that the index has got since the search for them began."""
+
+    @cached_property
+    def min_affix(self) -> int:
+        """This and `max_terms` limit a pattern. They stay the same through all attempts."""
+        return MIN_PREFIX(self._call)
+
+    @cached_property
+    def max_terms(self) -> int | None:
+        return most if (most := MAX_EXPANSIONS(self._call)) > 0 else None
 
     @property
     def now_ms(self) -> int:

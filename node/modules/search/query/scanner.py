@@ -132,11 +132,13 @@ class Scanner:
 
     def parameter(self) -> tuple[bytes, bytes]:
         """Read `$name`, and return the name and its value, which may be binary."""
-        if self.token[0] != DOLLAR:
+        token = self.token
+        return self.parameter_name(), self._parameter(token)
+
+    def parameter_name(self) -> bytes:
+        if self.token[0] != DOLLAR or not self.is_at_word():
             raise self.error()
-        if not self.is_at_word():
-            raise self.error()
-        return self.token[1:], self._parameter(self.take())
+        return self.take()[1:]
 
     def number(self, complaint: str = "") -> float:
         sign = 1
