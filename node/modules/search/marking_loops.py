@@ -11,42 +11,55 @@ Mark = tuple[int, int, int, int]
 """A word's start and end in the text, its position among the indexed words, and the number of its term."""
 
 _IS_LETTER = bytes([len(split_words(b"%c" % byte)) for byte in range(256)])
+_IS_ALPHANUMERIC = bytearray([(b"%c" % byte).isalnum() for byte in range(256)])
 _CAN_BE_ESCAPED = bytes([len(split_words(b"\\%c" % byte)) for byte in range(256)])
-
-
-def _width(text: bytes, at: int) -> int:
-    """Return how many bytes of a word begin here: none at a separator, and two at an escape."""
-    byte = text[at]
-    if byte != 0x5C or at + 1 == len(text):
-        return _IS_LETTER[byte]
-    byte = text[at + 1]
-    return 2 if _CAN_BE_ESCAPED[byte] else 0
 
 
 def find_marks(
     text: bytes,
-    words: list[bytes],
+    words: list[bytes] | None,
     stop_words: frozenset[bytes],
     terms: dict[bytes, int],
     stems: Mapping[bytes, bytes] | None,
+    initials: bytes,
 ) -> list[Mark]:
-    """`words` are all those of the text. A word is marked if it, or its stem, is among the terms."""
-    marks, at, position = [], 0, 0
-    for word in words:
-        while at < len(text) and not _width(text, at):
-            at += 1
+    """A word is marked if it, or its stem, is among the terms.
+
+    `words` are all those of the text. Making them takes most of the time. Without them, even a stop word is
+    passed over if it begins with a letter or digit of ASCII that is not among the `initials`.
+    """
+    data, size, is_letter, can_be_escaped = text, len(text), _IS_LETTER, _CAN_BE_ESCAPED
+    table = _IS_ALPHANUMERIC[:]
+    is_passed = table
+    for byte in initials:
+        is_passed[byte] = is_passed[byte & 0xDF] = 0  # in both cases
+    marks, at, count, position = [], 0, 0, 0
+    while at < size:
         start = at
-        while at < len(text) and (width := _width(text, at)):
-            at += width
-        if word in stop_words:
-            continue
-        position += 1
-        number = terms.get(word)
-        if number is None and stems is not None:
-            number = terms.get(stems[word])
-        if number is not None:
-            marks.append((start, at, position, number))
+        while at < size:
+            if is_letter[data[at]]:
+                at += 1
+            elif data[at] == 0x5C and at + 1 < size and can_be_escaped[data[at + 1]]:
+                at += 2
+            else:
+                break
+        if at > start:
+            count += 1
+            position += 1
+            if words is not None or not is_passed[data[start]]:
+                word = _word_of(text[start:at]) if words is None else words[count - 1]
+                if word in stop_words:
+                    position -= 1
+                elif word in terms:
+                    marks.append((start, at, position, terms[word]))
+                elif stems is not None and (stem := stems[word]) in terms:
+                    marks.append((start, at, position, terms[stem]))
+        at += 1
     return marks
+
+
+def _word_of(piece: bytes) -> bytes:
+    return piece.lower() if piece.isalnum() else split_words(piece)[0]
 
 
 def tagged(text: bytes, start: int, end: int, marks: list[Mark], opening: bytes, closing: bytes) -> bytes:

@@ -2,15 +2,20 @@
 
 cimport cython
 
+ctypedef const unsigned char* Input
+ctypedef unsigned char* Table
+
 cdef bytes _IS_LETTER, _CAN_BE_ESCAPED
+cdef bytearray _IS_ALPHANUMERIC
 
 
-@cython.locals(byte=cython.uchar)
-cdef int _width(bytes text, Py_ssize_t at) except -1
+@cython.locals(
+    data=Input, is_letter=Input, can_be_escaped=Input, table=bytearray, is_passed=Table, byte=cython.uchar,
+    marks=list, size=Py_ssize_t, at=Py_ssize_t, start=Py_ssize_t, count=Py_ssize_t, position=Py_ssize_t,
+)
+cpdef list find_marks(bytes text, list words, frozenset stop_words, dict terms, stems, bytes initials)
 
-
-@cython.locals(marks=list, at=Py_ssize_t, start=Py_ssize_t, position=Py_ssize_t, width=int)
-cpdef list find_marks(bytes text, list words, frozenset stop_words, dict terms, stems)
+cdef bytes _word_of(bytes piece)
 
 
 @cython.locals(pieces=list, first=Py_ssize_t, beyond=Py_ssize_t)

@@ -35,6 +35,7 @@ Styled = dict[bytes, tuple[Field, Style]]
 
 MAX_TEXT_BYTES, MAX_ADDED_BYTES = 1 << 20, 64 << 20
 
+_ASCII = bytes(range(128))
 _NO_TAGS = b"", b""
 _Reason = tuple[list[bytes], Mask | None]
 
@@ -134,6 +135,8 @@ class Highlighter:
         total = len(index.ids) + 1
         self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
         self._initials = {term[:1] for term in numbers}
+        self._letters = b"".join({term.removeprefix(STEM_MARK)[:1] for term in numbers})
+        self._needs_positions = any(summary for _, (_, summary) in styled.values())
         self._added_bytes = 0
 
     def apply(self, keys: list[bytes], contents: list[list[bytes] | None], as_arrays: bool) -> None:
@@ -205,10 +208,20 @@ class Highlighter:
         return self._find(text, indexed, language)
 
     def _find(self, text: bytes, indexed: TextField, language: bytes) -> list[marking_loops.Mark]:
-        words, terms = split_words(text), self._terms
+        words, terms = None, self._terms
         stems = stems_of(language) if indexed.is_stemmed and STEM_MARK in self._initials else None
         if indexed.has_sounds and SOUND_MARK in self._initials:
+            words = split_words(text)
             terms = {
                 word: terms[sound] for word in set(words) if (sound := indexed_sound(word)) in terms
             } | terms
-        return marking_loops.find_marks(text, words, self._stop_words, terms, stems)
+        elif self._needs_positions or (stems is not None and language != b"english") or not _is_latin(text):
+            words = split_words(
+                text
+            )  # in other languages, a stem may begin with another letter than its word
+        return marking_loops.find_marks(text, words, self._stop_words, terms, stems, self._letters)
+
+
+def _is_latin(text: bytes) -> bool:
+    """Whether nearly all is ASCII. Otherwise, few words could be passed over."""
+    return text.isascii() or len(text.translate(None, _ASCII)) * 16 < len(text)
