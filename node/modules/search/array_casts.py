@@ -15,6 +15,11 @@ def doubles(numbers: array[float]) -> array[float]:
     return numbers
 
 
+def flags(mask: bytearray) -> bytearray:
+    """Like `integers`."""
+    return mask
+
+
 def single(number: float) -> float:
     """Round to a float of 32 bits."""
     return array("f", (number,))[0]

@@ -9,14 +9,19 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
 
 _SORTED_WHOLE = 128
+_MAX_INSERTED = 20
 _RESERVES = 16
 
 
 def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, count: int) -> Ids:
     """Return the positions of the `count` lowest numbers, in order. NaN is last. With None, all are equal."""
+    if numbers is not None and len(serials) <= FEW and count <= _MAX_INSERTED:
+        positions: Ids = match_loops.lowest(numbers, serials, count)
+        return positions
     if len(serials) <= max(count, _SORTED_WHOLE):
         return (serials.argsort() if numbers is None else np.lexsort((serials, numbers)))[:count]
     if numbers is None:

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import isnan
 from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
-from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.parts import Ids, grown
+from shoal.node.modules.search.ranking import first_by_number
 
 Vector: TypeAlias = NDArray[np.floating[Any]]
 Neighbors: TypeAlias = tuple[Ids, Vector]
 """Labels or ids, and their distances. The nearest comes first."""
 
+ID_BITS = 32
+"""A label is a document's id, with the number of the vector above it. A JSON path can lead to several."""
+
+_ROW_BYTES, _FURTHER_ROW_BYTES = 40, 90
 _MAX_SPARE_BYTES = 4 << 20
 _FEW_ROWS = 64
 _SCAN_BYTES = 32 << 20
@@ -30,33 +36,51 @@ class Matrix:
         self._vectors = np.empty((0, dimensions), dtype)
         self._squares = np.empty(0, dtype)
         self._labels: Ids = np.empty(0, np.int64)
-        self._rows: dict[int, int] = {}
+        self._count = 0
+        self._first_rows: Ids = np.empty(0, np.int64)
+        """By id: the row of its first vector."""
+        self._further_rows: dict[int, int] = {}
+        """By label."""
+        self._one = np.ones((), dtype)  # numpy is slow to convert a number of Python
         self.row_bytes = dimensions * self._vectors.itemsize
         self._rounding = (dimensions + 4) * float(np.finfo(dtype).eps)
 
     def __len__(self) -> int:
-        return len(self._rows)
+        return self._count
+
+    @property
+    def memory(self) -> int:
+        return self._count * (_ROW_BYTES + self.row_bytes) + len(self._further_rows) * _FURTHER_ROW_BYTES
+
+    def grow(self, capacity: int) -> None:
+        """Allow the ids below this."""
+        self._first_rows = grown(self._first_rows, capacity)
 
     def add(self, label: int, vector: Vector) -> None:
-        row = len(self._rows)
+        row = self._count
         if row == len(self._labels):
             self._resize(row + self._spare_rows())
-        self._rows[label] = row
-        self._vectors[row], self._squares[row], self._labels[row] = vector, vector.dot(vector), label
+        self._count += 1
+        self._store(row, label, vector)
+
+    def _store(self, row: int, label: int, vector: Vector) -> None:
+        self._vectors[row], self._labels[row] = vector, label
+        (self._further_rows if label >> ID_BITS else self._first_rows)[label] = row
+        if self._is_euclidean:
+            self._squares[row] = vector.dot(vector)
 
     def remove(self, label: int) -> int:
         """Returns the row that it had."""
-        row, last = self._rows.pop(label), len(self._rows)
+        row = self._further_rows.pop(label) if label >> ID_BITS else self._first_rows.item(label)
+        last = self._count = self._count - 1
         if row != last:
-            for column in (self._vectors, self._squares, self._labels):
-                column[row] = column[last]
-            self._rows[self._labels.item(row)] = row
+            self._store(row, self._labels.item(last), self._vectors[last])
         if len(self._labels) > last + 2 * self._spare_rows():
             self._resize(last + self._spare_rows())
         return row
 
     def _spare_rows(self) -> int:
-        return 4 + min(len(self._rows) // 8, _MAX_SPARE_BYTES // self.row_bytes)
+        return 4 + min(self._count // 8, _MAX_SPARE_BYTES // self.row_bytes)
 
     def _resize(self, rows: int) -> None:
         """In place, so that the allocator can remap a large array instead of copying it. No view is kept."""
@@ -71,13 +95,20 @@ class Matrix:
         return self._labels[rows]
 
     def rows_of(self, labels: Ids) -> Ids:
-        return np.fromiter(map(self._rows.__getitem__, labels.tolist()), np.int64, len(labels))
+        if not self._further_rows:
+            return self._first_rows[labels]
+        rows, is_further = self._first_rows.take(labels, mode="clip"), labels >> ID_BITS > 0
+        rows[is_further] = list(map(self._further_rows.__getitem__, labels[is_further].tolist()))
+        return rows
 
     def closest(self, query: Vector, count: int, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
         if len(self if rows is None else rows) <= _FEW_ROWS:
             return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
+        if not self._is_euclidean:  # the bounds are exact
+            near = first_by_number(lowest, np.arange(len(lowest)), count)
+            return self._labels[near if rows is None else rows[near]], _without_nan(lowest[near])
         limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
         near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
         return self.measured(query, near if rows is None else rows[near], check)
@@ -92,9 +123,9 @@ class Matrix:
         if self._is_euclidean:
             distances = self._each(rows, lambda batch: np.add.reduce(np.square(batch - query), 1), check)
         else:
-            distances = np.fmin(1 - self._each(rows, lambda batch: batch.dot(query), check), np.inf)
+            distances = self._one - self._each(rows, lambda batch: batch.dot(query), check)
         order = distances.argsort(kind="stable")
-        return self._labels[rows[order]], distances[order]
+        return self._labels[rows[order]], _without_nan(distances[order])
 
     def _bounds(self, query: Vector, rows: Ids | None, check: Callable[[], None]) -> tuple[Vector, Vector]:
         """Return a lower and an upper bound for each distance.
@@ -104,7 +135,7 @@ class Matrix:
         """
         products = self._each(rows, lambda batch: batch.dot(query), check)
         if not self._is_euclidean:
-            distances = 1 - products
+            distances = self._one - products
             return distances, distances
         squares = (self._squares[: len(self)] if rows is None else self._squares[rows]) + query.dot(query)
         estimates, errors = squares - 2 * products, squares * self._rounding
@@ -126,3 +157,8 @@ class Matrix:
                 self._vectors[batch] if rows is None else self._vectors.take(rows[batch], 0)
             )
         return results
+
+
+def _without_nan(ordered: Vector) -> Vector:
+    """A product that has overflowed is infinitely far."""
+    return np.fmin(ordered, np.inf) if len(ordered) and isnan(ordered.item(-1)) else ordered

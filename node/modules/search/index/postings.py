@@ -54,6 +54,16 @@ class Postings(index_loops.EntryLists):
             return b"".join(found.arrays)
         return bytes(array("q", (found,)) if isinstance(found, int) else found)
 
+    def short_lists(self, terms: list[bytes]) -> list[array[int]] | None:
+        """Return the entries of each term without a copy, or None if some are in chunks."""
+        lists = []
+        for term in terms:
+            found = self.lists[term]
+            if type(found) is index_loops.Chunks:
+                return None
+            lists.append(array("q", (found,)) if type(found) is int else found)
+        return lists
+
     def entries(self, term: bytes) -> Ids:
         return np.frombuffer(self.packed(term), np.int64)
 

@@ -15,7 +15,7 @@ from xxhash import xxh3_64_intdigest
 
 from shoal.node.modules.search.definition import Field, VectorOptions
 from shoal.node.modules.search.documents import Document, IndexingError
-from shoal.node.modules.search.index.matrix import Matrix, Neighbors, Vector
+from shoal.node.modules.search.index.matrix import ID_BITS, Matrix, Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, distinct, grown
 from shoal.node.modules.vector_graph import Graph, Rows, Shape
 
@@ -23,13 +23,10 @@ _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "
 _MAX_IN_GRAPH = 1e16
 """The graph sees no larger element, so that none of its distances overflows."""
 
-_ID_BITS = 32
-_ID_MASK = (1 << _ID_BITS) - 1
-"""A label is a document's id, with the number of the vector above it. A JSON path can lead to several."""
+_ID_MASK = (1 << ID_BITS) - 1
 
 _ROWS_PER_CANDIDATE = 40
 """Finding one candidate in the graph costs about as much as scanning this many rows."""
-_ROW_BYTES = 130
 
 
 @np.errstate(all="ignore")
@@ -94,7 +91,7 @@ class VectorIndex:
 
     @property
     def memory(self) -> int:
-        rows = len(self._matrix) * (_ROW_BYTES + self._matrix.row_bytes)
+        rows = self._matrix.memory
         return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
@@ -120,11 +117,11 @@ class VectorIndex:
             return False
         matrix, graph = self._matrix, self.graph
         for number in range(self._counts.item(id_)):
-            row = matrix.remove(id_ | number << _ID_BITS)
+            row = matrix.remove(id_ | number << ID_BITS)
             if graph is not None:
                 graph.remove(row)
         for number, vector in enumerate(content or ()):
-            matrix.add(id_ | number << _ID_BITS, vector)
+            matrix.add(id_ | number << ID_BITS, vector)
             if graph is not None:
                 graph.append()
         if graph is not None and content:  # the timer links a document's other vectors
@@ -135,6 +132,7 @@ class VectorIndex:
 
     def grow(self, capacity: int) -> None:
         self._counts, self._fingerprints = grown(self._counts, capacity), grown(self._fingerprints, capacity)
+        self._matrix.grow(capacity)
 
     @np.errstate(all="ignore")
     def nearest(
@@ -222,7 +220,7 @@ class VectorIndex:
         if not self._has_several:
             return ids[counts.nonzero()]
         numbers = np.arange(counts.sum()) - (counts.cumsum() - counts).repeat(counts)
-        labels: Ids = ids.repeat(counts) | numbers << _ID_BITS
+        labels: Ids = ids.repeat(counts) | numbers << ID_BITS
         return labels
 
 

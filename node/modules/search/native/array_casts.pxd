@@ -1,7 +1,7 @@
 # The C version of `array_casts.py`.
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t
 
 
 cdef inline void* _contents(numbers) except NULL:
@@ -18,6 +18,10 @@ cdef inline int64_t* integers(numbers) except NULL:
 
 cdef inline double* doubles(numbers) except NULL:
     return <double*>_contents(numbers)
+
+
+cdef inline uint8_t* flags(mask) except NULL:
+    return <uint8_t*>_contents(mask)
 
 
 cdef inline double single(double number) noexcept:

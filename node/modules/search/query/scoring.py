@@ -7,6 +7,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from shoal.node.modules.search.index.loops import match_loops
 from shoal.node.modules.search.index.parts import Ids, Numbers
 from shoal.node.modules.search.index.search_index import SearchIndex
 
@@ -35,6 +36,16 @@ class Scorer:
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
         return 0.0
 
+    def can_tally(self) -> bool:
+        """Whether `tally` and `weight` give the sums of what `term` returns."""
+        return not self.counts_terms
+
+    def tally(self, ids: Ids) -> match_loops.Tally:
+        return match_loops.Tally(ids, None, 0.0, 0.0)
+
+    def weight(self, documents: int) -> float:
+        return 0.0
+
     def everything(self, ids: Ids) -> Scores:
         return self.term(ids, 1, 1.0)
 
@@ -58,6 +69,17 @@ class Bm25(Scorer):
             relative = text.lengths[ids] * (relative * len(self.index.ids) / text.total_length)
         scores: Scores = frequencies * (rarities * (_K1 + 1)) / (relative + (frequencies + _K1 * 0.25))
         return scores
+
+    def can_tally(self) -> bool:
+        return self.index.text.total_length > 0
+
+    def tally(self, ids: Ids) -> match_loops.Tally:
+        text = self.index.text
+        per_length = _K1 * 0.75 * len(self.index.ids) / text.total_length
+        return match_loops.Tally(ids, text.lengths, per_length, _K1 * 0.25)
+
+    def weight(self, documents: int) -> float:
+        return self.rarity(documents) * (_K1 + 1)
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
         factors = self.document_scores(ids)

@@ -7,11 +7,13 @@ of the index.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import numpy as np
 
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, distinct
 from shoal.node.modules.search.index.postings import Postings
@@ -30,6 +32,8 @@ Add: TypeAlias = np.ufunc | None
 
 MAX_UNMERGED = 1_000_000
 """Merging cannot be interrupted, so more ids than this are merged in several steps."""
+_MAX_TALLIED = 3
+"""A word with its stems."""
 _ENTRIES_PER_CALL = 200
 """A call of numpy costs as much as handling this many entries."""
 
@@ -109,6 +113,10 @@ class Terms(Step):
 
     def find(self) -> Found:
         postings, scorer, counts = self.postings, self._scorer, self._counts
+        if self.estimate <= FEW and (lists := self._lists_to_tally()):
+            ids = match_loops.ids_in(lists, postings.shift, self.field_bits)
+            # In reverse, the sums are rounded as in `merged`.
+            return ids, self._tallied(ids, lists[::-1])[1] if scorer.counts_terms else 0.0
         entries = np.frombuffer(b"".join(map(postings.packed, self.terms)), np.int64)
         ids = entries >> postings.shift if postings.shift else entries
         scores: Scores = 0.0
@@ -125,7 +133,12 @@ class Terms(Step):
     def test(self, ids: Ids) -> Tested:
         """Look each id up under each term, unless reading all entries is less work."""
         postings, scorer, count = self.postings, self._scorer, len(self.terms)
-        if count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3:
+        reads_all = (
+            count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3
+        )
+        if len(ids) <= FEW and (lists := self._lists_to_tally()):
+            return self._tallied(ids, lists[::-1] if reads_all else lists)
+        if reads_all:
             return super().test(ids)
         found = [postings.entries_at(term, ids) for term in self.terms]
         entries = found[0] if count == 1 else np.array(found)  # a row for each term
@@ -140,6 +153,16 @@ class Terms(Step):
         scores = self._scores(ids, entries, rarities) * mask
         total = scores[mask.argmax(0), np.arange(len(ids))] if self.add is None else self.add.reduce(scores)
         return np.logical_or.reduce(mask), total
+
+    def _lists_to_tally(self) -> list[array[int]] | None:
+        is_short_sum = len(self.terms) <= (_MAX_TALLIED if self.add is np.add else 1)
+        return self.postings.short_lists(self.terms) if is_short_sum and self._scorer.can_tally() else None
+
+    def _tallied(self, ids: Ids, lists: list[array[int]]) -> Tested:
+        tally = self._scorer.tally(ids)
+        for entries in lists:
+            tally.add(entries, self.postings.shift, self.field_bits, self._scorer.weight(len(entries)))
+        return tally.mask, tally.scores
 
     def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
