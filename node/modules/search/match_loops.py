@@ -90,8 +90,10 @@ def lowest(numbers: Any, serials: Any, count: int) -> Any:
     size = min(len(numbers), len(serials))
     best: Any = empty(min(count, size), int64)
     best_at = array_casts.integers(best)
-    for position in range(size):
-        place = min(position, count)
+    # For "newest first", each match would displace all before it. So begin at the better end.
+    is_reversed = size > 0 and _is_before(number_at, serial_at, size - 1, 0)
+    for seen in range(size):
+        position, place = size - 1 - seen if is_reversed else seen, min(seen, count)
         while place and _is_before(number_at, serial_at, position, best_at[place - 1]):
             if place < count:
                 best_at[place] = best_at[place - 1]

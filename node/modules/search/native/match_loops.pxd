@@ -39,7 +39,7 @@ cdef Py_ssize_t _last_below(Integers entry_at, Py_ssize_t size, int64_t bound) n
 
 @cython.locals(
     number_at=Doubles, serial_at=Integers, best_at=Integers, size=Py_ssize_t, position=Py_ssize_t,
-    place=Py_ssize_t,
+    place=Py_ssize_t, seen=Py_ssize_t, is_reversed=bint,
 )
 cpdef lowest(numbers, serials, Py_ssize_t count)
 
