@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import math
 from array import array
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from shoal.node.modules.time_series import sample_casts
 
@@ -17,6 +19,7 @@ _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _
 _COUNT_NAN, _COUNT_ALL = 14, 15
 _LARGEST = 1.7976931348623157e308
 _NAN = float("nan")
+_NO_TIMES, _NO_VALUES = array("Q"), array("d")
 
 
 class Bucket:
@@ -176,7 +179,8 @@ class Bucket:
     ) -> None:
         """Add samples, and append each bucket that they close to `starts` and `results`."""
         time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
-        for index in range(min(len(times), len(values))):
+        index, size = 0, min(len(times), len(values))
+        while index < size:
             time, value = time_at[index], value_at[index]
             if not self.start <= time < self.end:
                 start, is_reported = self.start, self.reports_empty or self.count > 0
@@ -185,6 +189,63 @@ class Bucket:
                     starts.append(start)
                     results.append(result)
             self.add(time, value)
+            index += 1
+            if self.count and self.kind < _TWA and not self.total_is_mean:
+                index = self._add_run(time_at, value_at, index, size)
+
+    def _add_run(self, time_at: array[int], value_at: array[float], first: int, size: int) -> int:
+        """`add` the bucket's further samples while their sum is finite. Returns the position of the next."""
+        total, squares, low, high, index = self.total, self.squares, self.low, self.high, first
+        while index < size and self.start <= time_at[index] < self.end:
+            value = value_at[index]
+            if not math.isfinite(total + value):
+                break
+            total, squares = total + value, squares + value * value
+            low = value if value < low else low
+            high = value if value > high else high
+            index += 1
+        if index > first:
+            self.total, self.low, self.high = total, low, high
+            if self.kind != _AVG:
+                self.squares = squares
+            self.count += index - first
+            self.last_time, self.last_value = time_at[index - 1], value_at[index - 1]
+        return index
+
+
+def aggregated(
+    batches: Iterator[tuple[array[int], array[float]]],
+    query: Any,
+    reader: Any,
+    neighbor: Callable[[Any, Bucket, bool], tuple[int, float] | None],
+) -> dict[int, tuple[array[int], array[float]]]:
+    """Return the buckets of each aggregator of a `RangeQuery`. The samples are decoded once for all."""
+    aggregation, batch, buckets, columns = query.aggregation, next(batches, None), [], {}
+    for kind in aggregation.kinds:
+        if batch is not None and kind not in columns:
+            bucket = Bucket(kind, aggregation.duration, aggregation.alignment)
+            bucket.earliest, bucket.latest = query.low, query.high
+            bucket.move_to(batch[0][0])
+            if bucket.kind == _TWA and (previous := neighbor(reader, bucket, query.is_reversed)):
+                bucket.precede(previous[0], previous[1])
+            buckets.append(bucket)
+        columns[kind] = _NO_TIMES[:], _NO_VALUES[:]
+    while batch is not None:
+        most = 0
+        for bucket in buckets:
+            starts, results = columns[bucket.kind]
+            bucket.aggregate(batch[0], batch[1], starts, results)
+            most = max(most, len(starts))
+        if most >= query.count:
+            return columns
+        batch = next(batches, None)
+    for bucket in buckets:
+        if bucket.count:
+            starts, results = columns[bucket.kind]
+            following = neighbor(reader, bucket, not query.is_reversed) if bucket.kind == _TWA else None
+            starts.append(bucket.start)
+            results.append(bucket.close(following[0], following[1]) if following else bucket.result())
+    return columns
 
 
 def _span(start: int, end: int) -> float:
