@@ -1,4 +1,4 @@
-"""Writes docs/commands.md from the declarations of the commands. Run it after you add or change one."""
+"""Writes docs/reference/commands.md from the declarations of the commands. Run it after you add or change one."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec
 
-PAGE = Path(__file__).resolve().parent.parent / "docs/commands.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs/reference/commands.md"
 TITLES = {
     "generic": "Keys",
     "string": "Strings",

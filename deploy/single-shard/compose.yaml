@@ -4,7 +4,7 @@
 #
 # Applications in this network use node-0, node-1 and node-2 as the Sentinels of `mymaster`, on port 26379 or 6379.
 # Clients without Sentinel support connect to port 6380 of any node.
-# There is no password, so no port is published. See docs/single-shard.md.
+# There is no password, so no port is published. See docs/operations/single-shard.md.
 # For Celery or Sidekiq, add `--at-least-once-pops yes` to the entrypoint, so that a failover loses no job.
 name: shoal-single-shard
 

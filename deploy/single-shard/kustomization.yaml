@@ -1,4 +1,4 @@
-# Turns the manifests of a cluster into a single shard in durable mode. See docs/single-shard.md.
+# Turns the manifests of a cluster into a single shard in durable mode. See docs/operations/single-shard.md.
 # For Celery or Sidekiq, add the argument `--at-least-once-pops yes`, so that a failover loses no job.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -248,7 +248,7 @@ def _wrong_defaults(prose: str) -> Iterator[str]:
 
 
 def untested_promises(text: str) -> list[str]:
-    """The rows of PROMISES.md that name no test, or name anything but a test function or a program."""
+    """The rows of the promises that name no test, or name anything but a test function or a program."""
     rows = [line.strip("|").rsplit("|", 1) for line in text.splitlines() if line.startswith("| ")]
     references = {promise.strip(): re.findall(r"`([^`]+)`", cell) for promise, cell in rows}
     del references["Promise"]  # the header

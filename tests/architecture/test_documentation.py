@@ -37,8 +37,8 @@ def test_every_name_in_a_page_exists(page: Path) -> None:
         ("`{}`", "node/server/", "node/servers/"),
         ("`{}`", "tests/cli/test_*.py", "tests/cli/check_*.py"),
         ("```sh\ncat {}\n```", "deploy/shoal.conf", "deploy/redis.conf"),
-        ("[page]({})", "docs/tour.md", "tour.md"),
-        ("[page]({})", "docs/cluster.md#move-slots", "docs/cluster.md#move-keys"),
+        ("[page]({})", "docs/guides/tour.md", "tour.md"),
+        ("[page]({})", "docs/operations/cluster.md#move-slots", "docs/operations/cluster.md#move-keys"),
         ("[page]: {}", "#limits", "#limit"),
         ("[`{}`](node/dataset/database.py)", "Database", "Keyspace"),
         ("[`{}`](node/commands/native/call.pxd)", "NativeCall.argv", "NativeCall.args"),
@@ -78,7 +78,7 @@ def test_a_wrong_default_is_found() -> None:
 
 
 def test_the_way_back_to_redis_names_every_directive_that_it_refuses() -> None:
-    text = (ROOT / "docs/compatibility.md").read_text()
+    text = (ROOT / "docs/reference/compatibility.md").read_text()
     paragraph = text.partition("First remove Shoal's own directives")[2].partition("\n\n")[0]
     assert {name for name in own_names() if f"`{name}`" not in paragraph} == set()
 
@@ -106,7 +106,7 @@ def test_no_table_cell_has_more_than_25_words(page: Path) -> None:
 
 
 def test_every_promise_names_a_test() -> None:
-    assert untested_promises((ROOT / "PROMISES.md").read_text()) == []
+    assert untested_promises((ROOT / "docs/internals/promises.md").read_text()) == []
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The examples of docs/clients.md work as printed, apart from the port."""
+"""The examples of docs/guides/clients.md work as printed, apart from the port."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.clients.packages import HERE, needs_javascript_client
 from tests.patience import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.processes
-PAGE = (HERE.parents[1] / "docs/clients.md").read_text()
+PAGE = (HERE.parents[1] / "docs/guides/clients.md").read_text()
 EXAMPLES = dict(re.findall(r"```\w+\n(?:#|//) (\S+)\n(.*?)```", PAGE, re.DOTALL))
 NODE = ["node", "--input-type=module", "--eval"]
 

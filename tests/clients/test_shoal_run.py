@@ -1,4 +1,4 @@
-"""The example of docs/shoal-run.md works as printed."""
+"""The example of docs/guides/shoal-run.md works as printed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.processes
 
 @needs_javascript_client("ioredis")
 def test_a_node_js_test_meets_a_lost_reply_and_a_failover(tmp_path):
-    page = (HERE.parents[1] / "docs/shoal-run.md").read_text()
+    page = (HERE.parents[1] / "docs/guides/shoal-run.md").read_text()
     ((name, source, command),) = re.findall(r"```js\n// (\S+)\n(.*?)```\s+```sh\n(.*?)```", page, re.DOTALL)
     (tmp_path / name).write_text(source)
     (tmp_path / "node_modules").symlink_to(HERE / "node_modules")

@@ -24,14 +24,14 @@ def extract(page: str, directory: Path) -> None:
 
 
 def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None:
-    extract("tests-and-ci.md", tmp_path)
-    extract("recipes.md", tmp_path)
+    extract("guides/tests-and-ci.md", tmp_path)
+    extract("guides/recipes.md", tmp_path)
     assert len((tmp_path / "test_failover.py").read_text().splitlines()) == 5
     assert "14 passed" in run_pytest(tmp_path)
 
 
 def test_the_example_program_runs(tmp_path: Path) -> None:
-    extract("python-api.md", tmp_path)
+    extract("reference/python-api.md", tmp_path)
     assert run_python(tmp_path, "example.py") == ""
 
 
@@ -44,7 +44,7 @@ def test_type_checkers_accept_the_example_and_find_mistakes(
     if checker[0] == "pyright":
         require("Node.js", shutil.which("node"))
     monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # it would look for a newer version
-    extract("python-api.md", tmp_path)
+    extract("reference/python-api.md", tmp_path)
     (tmp_path / "wrong.py").write_text("import shoal\nshoal.Cluster().kill(7000)\nshoal.Sever()\n")
     output = run_python(tmp_path, "-m", *checker, "example.py", "wrong.py", status=1)
     assert re.findall(r"(\w+\.py:\d+)\b.* error", output) == ["wrong.py:2", "wrong.py:3"], output

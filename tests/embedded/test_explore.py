@@ -41,7 +41,7 @@ def test_the_readme_has_the_real_report_and_its_option_repeats_the_run(tmp_path:
 
 
 def test_the_guide_has_the_real_reports_also_under_xdist(tmp_path: Path) -> None:
-    reports = save_examples("docs/failures.md", tmp_path)
+    reports = save_examples("docs/guides/failures.md", tmp_path)
     assert "Replies lost: 2. Tests: 1 (safe: 1)." in run_pytest(tmp_path)
     output = run_pytest(
         tmp_path, "-pxdist.plugin", "-n2", "--shoal-explore", "--shoal-check-cluster", status=1

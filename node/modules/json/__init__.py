@@ -1,4 +1,4 @@
-"""The JSON type. `docs/json.md` is its manual.
+"""The JSON type. `docs/reference/json.md` is its manual.
 
 - The commands: `declarations.py`, then `reading.py`, `writing.py`, `scalars.py` and `arrays.py`.
 - How a document is stored: `nodes.py`, and `document.py` for its saved forms.

@@ -1,4 +1,4 @@
-"""Time series, as in the module RedisTimeSeries. `docs/time-series.md` is the manual.
+"""Time series, as in the module RedisTimeSeries. `docs/reference/time-series.md` is the manual.
 
 Start with `declarations.py`, which names the function of each command. A key holds a `Series`: its settings,
 its compaction rules, and a `Timeline` of compressed chunks.

@@ -63,7 +63,7 @@ def test_the_replies_have_the_shape_of_sentinel_and_a_move_loses_no_write(old) -
 
 
 def move_while_writing(primary, sentinels, shard: shoal.SingleShard) -> None:
-    """The steps of docs/single-shard.md."""
+    """The steps of docs/operations/single-shard.md."""
     acknowledged, stop, new = [], threading.Event(), shard.primary
 
     def write() -> None:

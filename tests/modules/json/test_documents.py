@@ -43,7 +43,7 @@ def payload(version, data, rest=b""):
 
 
 def test_the_example_in_the_manual():
-    run_example("json.md")
+    run_example("reference/json.md")
 
 
 def test_the_type_passes_the_kit():

@@ -66,7 +66,7 @@ def test_the_memory_of_a_t_digest_is_counted():
 
 
 def test_the_example_of_the_manual():
-    run_example("probabilistic.md")
+    run_example("reference/probabilistic.md")
 
 
 # --- accuracy ------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Compares search with Redis Stack's. `docs/search.md` lists the differences that these tests avoid."""
+"""Compares search with Redis Stack's. `docs/reference/search.md` lists the differences that these tests avoid."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares what a search page needs with Redis Stack. `docs/search-pages.md` lists the differences."""
+"""Compares what a search page needs with Redis Stack. `docs/reference/search-pages.md` lists the differences."""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ def node():
 
 @pytest.mark.processes
 def test_the_example(tmp_path):
-    extract("hybrid-search.md", tmp_path)
+    extract("reference/hybrid-search.md", tmp_path)
     assert "1 passed" in run_pytest(tmp_path)
 
 

@@ -1,4 +1,4 @@
-"""The examples in `docs/search.md` work as printed."""
+"""The examples in `docs/reference/search.md` work as printed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.modules.harness import run_example
 
 
 def test_the_example():
-    run_example("search.md")
+    run_example("reference/search.md")
 
 
 @pytest.mark.processes
@@ -21,5 +21,5 @@ def test_the_example():
     reason="needs langgraph, langgraph-checkpoint-redis, redisvl and redis-om",
 )
 def test_the_recipes(tmp_path):
-    extract("search.md", tmp_path)
+    extract("reference/search.md", tmp_path)
     assert "3 passed" in run_pytest(tmp_path)

@@ -25,7 +25,7 @@ def node():
 
 
 def test_the_examples():
-    run_example("search-pages.md")
+    run_example("reference/search-pages.md")
 
 
 @pytest.mark.parametrize(

@@ -180,4 +180,4 @@ def test_without_the_libraries_an_index_is_restored_and_errors_name_the_extra(mo
 
 
 def test_the_example():
-    run_example("search-shapes.md")
+    run_example("reference/search-shapes.md")

@@ -26,7 +26,7 @@ def node():
 
 
 def test_the_example():
-    run_example("search-tools.md")
+    run_example("reference/search-tools.md")
 
 
 # --- FT.CONFIG -------------------------------------------------------------------------------------

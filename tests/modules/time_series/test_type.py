@@ -37,7 +37,7 @@ def test_the_kit():
 
 
 def test_the_manual():
-    run_example("time-series.md")
+    run_example("reference/time-series.md")
 
 
 @pytest.mark.parametrize("is_compressed", [True, False])

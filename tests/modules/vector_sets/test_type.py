@@ -33,7 +33,7 @@ def test_the_kit():
 
 
 def test_the_example_of_the_manual():
-    run_example("vector-sets.md")
+    run_example("reference/vector-sets.md")
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""The clients' history has no anomaly, apart from those that docs/guarantees.md allows.
+"""The clients' history has no anomaly, apart from those that docs/operations/guarantees.md allows.
 
 The checkers of `shoal torture` find the anomalies. In durable mode, nothing excuses a lost write. In the
 default mode, this module must have seen that very write disappear, in one of three ways:

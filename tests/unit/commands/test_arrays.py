@@ -23,7 +23,7 @@ def ask(ours: Ours, lines: str) -> bytes:
 
 
 def test_the_example_in_the_manual() -> None:
-    run_example("arrays.md")
+    run_example("reference/arrays.md")
 
 
 @pytest.mark.parametrize("base", [0, MAX_INDEX - 5000])

@@ -43,8 +43,8 @@ def pass_time(node, milliseconds):
 
 
 def test_the_examples_of_the_manual():
-    run_example("streams.md")
-    (code,) = re.findall(r"```python\n(.*?)```", (DOCS / "streams.md").read_text(), re.DOTALL)
+    run_example("reference/streams.md")
+    (code,) = re.findall(r"```python\n(.*?)```", (DOCS / "reference/streams.md").read_text(), re.DOTALL)
     exec(code, {"client": SimpleNamespace(execute_command=Node(1))})
 
 
