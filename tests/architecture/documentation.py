@@ -241,7 +241,7 @@ def _tokens(arguments: Sequence[Arg]) -> Iterator[str]:
 
 def _wrong_defaults(prose: str) -> Iterator[str]:
     for table in re.findall(r"^\| Directive \| Default .*(?:\n\|.*)+", prose, re.MULTILINE):
-        for name, value in re.findall(r"^\| `(\S+)` \| `([^`]+)`", table, re.MULTILINE):
+        for name, value in re.findall(r"^\| `(\S+)`(?: ★)? \| `([^`]+)`", table, re.MULTILINE):
             directive = DIRECTIVES.get(name)
             if directive and directive.read(value.split(), directive.default) != directive.default:
                 yield f"{name} {value}"

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -38,7 +36,7 @@ def test_every_name_in_a_page_exists(page: Path) -> None:
         ("`{}`", "tests/cli/test_*.py", "tests/cli/check_*.py"),
         ("```sh\ncat {}\n```", "deploy/shoal.conf", "deploy/redis.conf"),
         ("[page]({})", "docs/guides/tour.md", "tour.md"),
-        ("[page]({})", "docs/operations/cluster.md#move-slots", "docs/operations/cluster.md#move-keys"),
+        ("[page]({})", "docs/reference/json.md#paths", "docs/reference/json.md#path"),
         ("[page]: {}", "#limits", "#limit"),
         ("[`{}`](node/dataset/database.py)", "Database", "Keyspace"),
         ("[`{}`](node/commands/native/call.pxd)", "NativeCall.argv", "NativeCall.args"),
@@ -77,10 +75,9 @@ def test_a_wrong_default_is_found() -> None:
     assert unknown_names(table, ROOT / "README.md") == ["port 6380"]
 
 
-def test_the_way_back_to_redis_names_every_directive_that_it_refuses() -> None:
-    text = (ROOT / "docs/reference/compatibility.md").read_text()
-    paragraph = text.partition("First remove Shoal's own directives")[2].partition("\n\n")[0]
-    assert {name for name in own_names() if f"`{name}`" not in paragraph} == set()
+def test_the_reference_marks_every_directive_that_redis_refuses() -> None:
+    text = (ROOT / "docs/reference/directives.md").read_text()
+    assert own_names() - set(re.findall(r"`([\w.-]+)[^`]*` ★", text)) == set()
 
 
 def test_every_page_is_linked_from_an_index() -> None:
@@ -91,12 +88,6 @@ def test_every_page_is_linked_from_an_index() -> None:
         for target in re.findall(r"\]\(([^)#]+)\)", index.read_text())
     }
     assert [relative(page) for page in PAGES if page not in linked] == ["README.md"]
-
-
-def test_the_list_of_commands_is_current() -> None:
-    """If not, run `python -m tests.command_list`. Other tests load plug-ins, so this needs a new process."""
-    program = "from tests.command_list import PAGE, render; assert PAGE.read_text('utf-8') == render()"
-    assert subprocess.run([sys.executable, "-c", program], cwd=ROOT).returncode == 0
 
 
 @pytest.mark.parametrize("page", PAGES, ids=relative)

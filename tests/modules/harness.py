@@ -3,7 +3,7 @@
 Pair(oracle).check_generated(make_command, count=20_000)       replies, in RESP2 and RESP3
 Pair(oracle).check_payloads(writes, reads)                     DUMP payloads, both ways
 check_files_and_replica(tmp_path, writes, later, reads)        files both ways, and a replica of the oracle
-run_example("reference/json.md")                                         the `console` blocks of a page of the manual
+run_example("reference/json.md")                               the `console` blocks of a page of the manual
 """
 
 from __future__ import annotations

@@ -14,5 +14,6 @@ pytestmark = pytest.mark.peers
 def test_the_manual_lists_exactly_the_missing_commands(server, request):
     real = {name.decode().upper() for name in request.getfixturevalue(server).run("COMMAND", "LIST").value}
     missing = real - set(map(str.upper, World().client()("COMMAND", "LIST")))
-    table = (ROOT / "docs/reference/compatibility.md").read_text().partition("| Missing command |")[2].split("\n\n")[0]
+    page = (ROOT / "docs/reference/compatibility.md").read_text()
+    table = page.partition("| Missing command |")[2].split("\n\n")[0]
     assert {name.partition("|")[0] for name in missing} == set(re.findall(r"\w+\.\w+", table.upper()))

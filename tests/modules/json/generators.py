@@ -1,4 +1,4 @@
-"""Seeded documents, paths and commands. They avoid what `docs/reference/json.md` lists as different from Redis."""
+"""Seeded documents, paths and commands. They avoid the differences that `docs/reference/json.md` lists."""
 
 from __future__ import annotations
 

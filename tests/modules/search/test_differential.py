@@ -1,4 +1,4 @@
-"""Compares search with Redis Stack's. `docs/reference/search.md` lists the differences that these tests avoid."""
+"""Compares search with Redis Stack's, apart from the differences in `docs/internals/conformance.md`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares what a search page needs with Redis Stack. `docs/reference/search-pages.md` lists the differences."""
+"""Compares what a search page needs with Redis Stack. `docs/internals/conformance.md` has what differs."""
 
 from __future__ import annotations
 

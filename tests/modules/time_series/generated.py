@@ -1,6 +1,7 @@
 """Generates TS commands, and says where Shoal's reply may differ from the oracle's.
 
-The oracle crashes or corrupts its data in some cases, which `docs/reference/time-series.md` lists. They are left out.
+The oracle crashes or corrupts its data in some cases, which `docs/internals/conformance.md` lists.
+They are left out.
 """
 
 from __future__ import annotations

@@ -1,0 +1,71 @@
+"""The list of directives, from their declarations and directives.toml.
+
+The meanings are not part of the declarations, because every node would load them at its start.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from collections import Counter
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from shoal.node import builtin_commands
+from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.directive_types import NO_EFFECT, Directive
+from tests.reference.markdown import capitalized, page, table
+
+TEXTS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text("utf-8"))
+OWN = "★"
+
+
+def render() -> str:
+    builtin_commands.load()
+    directives = [DIRECTIVES[name] for name in sorted(DIRECTIVES) if DIRECTIVES[name].name == name]
+    ignored = [directive for directive in directives if directive.caveat.startswith(NO_EFFECT)]
+    check_meanings(TEXTS["meanings"], {each.name for each in directives if each not in ignored})
+    sections = {
+        title: table(("Directive", "Default", "CONFIG SET", "Meaning"), map(_row, rows, rows.values()))
+        for title, rows in TEXTS["meanings"].items()
+    }
+    sections["Other lines of a file"] = TEXTS["other-lines"].strip()
+    sections["Directives without effect"] = f"{TEXTS['without-effect']}\n{_ignored(ignored)}"
+    aliases = sorted((f"`{each.alias}`", f"`{each.name}`") for each in directives if each.alias)
+    sections["Other names"] = table(("Name", "Stands for"), aliases)
+    return page("the declarations or `tests/reference/directives.toml`", TEXTS["introduction"], sections)
+
+
+def check_meanings(sections: Mapping[str, Mapping[str, str]], effective: Collection[str]) -> None:
+    """Raise ValueError unless exactly the directives with an effect have one meaning each."""
+    counts = Counter(name for rows in sections.values() for name, meaning in rows.items() if meaning)
+    counts.subtract(effective)
+    if wrong := sorted(name for name, count in counts.items() if count):
+        raise ValueError(f"directives.toml lacks a meaning, or has one too many, for: {', '.join(wrong)}")
+
+
+def _row(name: str, meaning: str) -> tuple[str, ...]:
+    directive = DIRECTIVES[name]
+    if choices := getattr(directive, "choices", ()):
+        unnamed = [choice for choice in choices if f"`{choice}`" not in meaning]
+        meaning += " Values: `" + "`, `".join(choices) + "`." if unnamed else ""
+    return *_facts(directive), meaning
+
+
+def _ignored(directives: list[Directive[object]]) -> str:
+    rows = [(*_facts(each), capitalized(each.caveat.removeprefix(NO_EFFECT)) + ".") for each in directives]
+    return table(("Directive", "Default", "CONFIG SET", "Why it has no effect"), rows)
+
+
+def _facts(directive: Directive[object]) -> tuple[str, str, str]:
+    is_own = directive.origin == "shoal" or directive.name in TEXTS["own-with-a-prefix-of-redis"]
+    default = " ".join(directive.file_lines(directive.default)) if directive.show(directive.default) else ""
+    name = f"`{directive.name}` {OWN}" if is_own else f"`{directive.name}`"
+    return name, "`" + default.strip('"') + "`" if default else "", _how_it_changes(directive)
+
+
+def _how_it_changes(directive: Directive[object]) -> str:
+    if not directive.mutable:
+        return "no"
+    if directive.protected:
+        return "protected"
+    return "yes, shared" if directive.shareable else "yes"
