@@ -38,9 +38,9 @@ from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
 _ABBREVIATIONS = (
-    "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC GCC JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
+    "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC GCC ISO JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
 )
-_PLACEHOLDERS = "HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
+_PLACEHOLDERS = "ARG HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pipx pytest redis-cli uv"
 _EXAMPLES = "GREET TAG ADD FIND"
 _ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
@@ -65,7 +65,7 @@ FOREIGN = {
     *dir(builtins),
 }
 builtin_commands.load()
-DIRECTIVE_NAMES = {*DIRECTIVES, *own_names()}
+DIRECTIVE_NAMES = {*DIRECTIVES, *own_names(), "rename-command"}
 DIRECTIVE_VALUES = {value for directive in DIRECTIVES.values() for value in getattr(directive, "choices", ())}
 
 _BENCHMARK_OPTIONS = (ROOT / "tests/bench/report.py", ROOT / "tests/bench/comparison.py")
@@ -202,7 +202,7 @@ def _identifier_exists(name: str) -> bool:
             return find_spec(name) is not None
         except ModuleNotFoundError:
             return False
-    if member := re.fullmatch(r"([A-Za-z_]\w*)\.(?!rdb$|conf$)(\w+)", name):
+    if member := re.fullmatch(r"([A-Za-z_]\w*)\.(?!rdb$|aof$|conf$)(\w+)", name):
         return index.has_member(member[1], member[2])
     if name.startswith(("SHOAL_", "SKIP_")) and re.search(rf"\b{name}\b", _tool_sources()):
         return True
@@ -243,7 +243,8 @@ def _wrong_defaults(prose: str) -> Iterator[str]:
     for table in re.findall(r"^\| Directive \| Default .*(?:\n\|.*)+", prose, re.MULTILINE):
         for name, value in re.findall(r"^\| `(\S+)`(?: ★)? \| `([^`]+)`", table, re.MULTILINE):
             directive = DIRECTIVES.get(name)
-            if directive and directive.read(value.split(), directive.default) != directive.default:
+            args = value.split() if directive and directive.is_variadic else [value]
+            if directive and directive.read(args, directive.default) != directive.default:
                 yield f"{name} {value}"
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from shoal.node import builtin_commands
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import NO_EFFECT, Directive
-from tests.reference.markdown import capitalized, page, table
+from tests.reference.markdown import page, table
 
 TEXTS = tomllib.loads(Path(__file__).with_suffix(".toml").read_text("utf-8"))
 OWN = "★"
@@ -52,7 +52,7 @@ def _row(name: str, meaning: str) -> tuple[str, ...]:
 
 
 def _ignored(directives: list[Directive[object]]) -> str:
-    rows = [(*_facts(each), capitalized(each.caveat.removeprefix(NO_EFFECT)) + ".") for each in directives]
+    rows = [(*_facts(each), each.caveat.removeprefix(NO_EFFECT)) for each in directives]
     return table(("Directive", "Default", "CONFIG SET", "Why it has no effect"), rows)
 
 

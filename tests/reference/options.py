@@ -6,7 +6,7 @@ import textwrap
 from argparse import SUPPRESS, Action, ArgumentParser, BooleanOptionalAction
 
 from shoal.cli.arguments import build_parser
-from tests.reference.markdown import capitalized, page, table
+from tests.reference.markdown import page
 
 INTRODUCTION = """\
 # Options of the tool
@@ -15,39 +15,38 @@ This page has what `--help` prints for each command of `shoal`. [Command line](c
 the commands work together. Options that `redis-cli --cluster` has also work with its spelling, so `--yes` and
 `--cluster-yes` are the same.
 """
-HEADER = ("Argument", "Meaning")
 
 
 def render() -> str:
     (parsers,) = [action.choices for action in build_parser()._actions if action.dest == "command"]
     common = _rows(parsers["ls"])  # it has no options of its own
-    sections = {"Common options": table(HEADER, common)}
+    sections = {"Common options": "\n".join(common)}
     for name, parser in parsers.items():
         if parser.description:
             sections[f"shoal {name}"] = _section(parser, common)
     return page("`cli/declarations/`", INTRODUCTION, sections)
 
 
-def _section(parser: ArgumentParser, common: list[tuple[str, str]]) -> str:
+def _section(parser: ArgumentParser, common: list[str]) -> str:
     rows, parts = _rows(parser), [parser.description]
     if set(common) <= set(rows):
         rows = [row for row in rows if row not in common]
         parts[0] += " It takes the [common options](#common-options)."
     if rows:
-        parts.append(table(HEADER, rows))
+        parts.append("\n".join(rows))
     if parser.epilog:
         examples = textwrap.dedent(parser.epilog.removeprefix("examples:\n"))
         parts.append(f"```text\n{examples}\n```")
     return "\n\n".join(parts)
 
 
-def _rows(parser: ArgumentParser) -> list[tuple[str, str]]:
+def _rows(parser: ArgumentParser) -> list[str]:
     shown = [action for action in parser._actions if action.help != SUPPRESS and action.dest != "help"]
-    return [(_spelling(action), capitalized(action.help or "")) for action in shown]
+    return [f"- {_spelling(action)}" + (f": {action.help}" if action.help else "") for action in shown]
 
 
 def _spelling(action: Action) -> str:
-    value = "|".join(map(str, action.choices or ())) or action.metavar or action.dest.upper()
+    value = "|".join(map(str, action.choices or ())) or action.metavar or f"<{action.dest}>"
     if not action.option_strings:
         return f"`{value}`"
     names = action.option_strings
