@@ -5,7 +5,7 @@
 #     docker compose -f deploy/self-managing/compose.yaml up --build --detach --wait
 #
 # With COMPOSE_PROFILES=host in .env, clients on this machine connect to redis://127.0.0.1:6379/1.
-# See deploy/README.md for growing and shrinking.
+# See docs/guides/compose.md for growing and shrinking.
 name: shoal-self-managing
 
 x-node: &node

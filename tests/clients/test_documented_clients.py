@@ -30,8 +30,10 @@ def test_an_example_greets(name, interpreter, cluster):
     assert_greets(interpreter, EXAMPLES[name].replace("7000", str(cluster[0].port)))
 
 
-def test_the_example_for_a_single_shard_greets():
-    with shoal.SingleShard() as shard:
+def test_the_examples_without_a_cluster_client_greet():
+    with shoal.SingleShard(plain=True) as shard:
+        source = EXAMPLES["plain.py"].replace("6379", str(shard.plain_node.plain_port))
+        assert_greets([sys.executable, "-c"], source)
         ports = (str(node.port) for node in shard.nodes)
         source = re.sub(r"710\d", lambda _: next(ports), EXAMPLES["sentinel.py"])
         assert_greets([sys.executable, "-c"], source)

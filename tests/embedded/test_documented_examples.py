@@ -23,11 +23,16 @@ def extract(page: str, directory: Path) -> None:
         (directory / name).write_text(source)
 
 
-def test_the_failover_in_five_lines_and_the_recipes_pass(tmp_path: Path) -> None:
+def test_a_failover_takes_five_lines(tmp_path: Path) -> None:
+    """tests/cli/test_guides.py runs it."""
     extract("guides/tests-and-ci.md", tmp_path)
-    extract("guides/recipes.md", tmp_path)
     assert len((tmp_path / "test_failover.py").read_text().splitlines()) == 5
-    assert "14 passed" in run_pytest(tmp_path)
+
+
+def test_the_recipes_and_the_markers_pass(tmp_path: Path) -> None:
+    extract("guides/recipes.md", tmp_path)
+    extract("reference/test-tools.md", tmp_path)
+    assert "8 passed" in run_pytest(tmp_path)
 
 
 def test_the_example_program_runs(tmp_path: Path) -> None:
