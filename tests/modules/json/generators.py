@@ -1,4 +1,4 @@
-"""Seeded documents, paths and commands. They avoid the differences that `docs/reference/json.md` lists."""
+"""Seeded documents, paths and commands. They avoid the differences in `docs/internals/conformance.md`."""
 
 from __future__ import annotations
 
