@@ -50,7 +50,7 @@ def follow(name: str, folder: Path, other_ports: dict[int, int] | None = None) -
                 typed += 1
                 if command.endswith("&"):
                     background = stack.enter_context(place.start("sh", "-c", f"exec {command[:-1]}"))
-                elif command == "kill $! && wait":
+                elif command == "kill $! && wait $!":
                     background.terminate()
                     background.communicate(timeout=DEADLINE_SECONDS)
                 else:
