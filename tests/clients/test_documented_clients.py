@@ -1,4 +1,4 @@
-"""The examples of docs/clients.md work as printed, apart from the port."""
+"""The examples of docs/guides/clients.md work as printed, apart from the port."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.clients.packages import HERE, needs_javascript_client
 from tests.patience import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.processes
-PAGE = (HERE.parents[1] / "docs/clients.md").read_text()
+PAGE = (HERE.parents[1] / "docs/guides/clients.md").read_text()
 EXAMPLES = dict(re.findall(r"```\w+\n(?:#|//) (\S+)\n(.*?)```", PAGE, re.DOTALL))
 NODE = ["node", "--input-type=module", "--eval"]
 
@@ -30,8 +30,10 @@ def test_an_example_greets(name, interpreter, cluster):
     assert_greets(interpreter, EXAMPLES[name].replace("7000", str(cluster[0].port)))
 
 
-def test_the_example_for_a_single_shard_greets():
-    with shoal.SingleShard() as shard:
+def test_the_examples_without_a_cluster_client_greet():
+    with shoal.SingleShard(plain=True) as shard:
+        source = EXAMPLES["plain.py"].replace("6379", str(shard.plain_node.plain_port))
+        assert_greets([sys.executable, "-c"], source)
         ports = (str(node.port) for node in shard.nodes)
         source = re.sub(r"710\d", lambda _: next(ports), EXAMPLES["sentinel.py"])
         assert_greets([sys.executable, "-c"], source)
