@@ -105,7 +105,8 @@ class Arrange:
             budget.spend(0, column_size(batch.columns[name]))
             places = _places(batch.columns[name])
             criteria.append(-places if is_descending else places)
-        return np.lexsort(criteria)
+        order: Ids = np.lexsort(criteria)
+        return order
 
     def _in_order(self, batches: list[Batch], budget: Budget) -> Stream:
         """A sample sort: pivots cut the rows into buckets of about one batch, which are sorted one by one."""

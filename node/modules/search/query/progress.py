@@ -55,7 +55,8 @@ class Notes:
         return (serials > 0) & (serials <= self._writes)
 
     def of(self, ids: Ids) -> Ids:
-        return np.where(self.unchanged(ids), self.results.take(ids, mode="clip"), _UNKNOWN)
+        results: Ids = np.where(self.unchanged(ids), self.results.take(ids, mode="clip"), _UNKNOWN)
+        return results
 
 
 class Progress:

@@ -177,7 +177,8 @@ class Proximity:
 
 def _following(spots: Ids, lowest: Ids) -> Ids:
     """Return the first spot from each of `lowest` on, or one that is far beyond all."""
-    return np.append(spots, 1 << 62)[spots.searchsorted(lowest)]
+    found: Ids = np.append(spots, 1 << 62)[spots.searchsorted(lowest)]
+    return found
 
 
 def _forms_among(columns: list[list[bytes]], term_of: Callable[[bytes], bytes]) -> _Forms:

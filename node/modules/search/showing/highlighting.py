@@ -216,9 +216,8 @@ class Highlighter:
                 word: terms[sound] for word in set(words) if (sound := indexed_sound(word)) in terms
             } | terms
         elif self._needs_positions or (stems is not None and language != b"english") or not _is_latin(text):
-            words = split_words(
-                text
-            )  # in other languages, a stem may begin with another letter than its word
+            # In other languages, a stem may begin with another letter than its word.
+            words = split_words(text)
         return marking_loops.find_marks(text, words, self._stop_words, terms, stems, self._letters)
 
 
