@@ -109,7 +109,7 @@ class Layout:
             vector = code * np.float32(largest) / np.float32(127) * np.float32(norm)
         else:
             vector = code * np.float32(norm)
-        return vector
+        return np.asarray(vector, np.float32)
 
     @np.errstate(all="ignore")
     def distances(self, query: bytes, records: Sequence[bytes]) -> Vector:
