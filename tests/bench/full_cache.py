@@ -114,7 +114,7 @@ def main() -> int:
     options = parse_options(parser)
     tables, costs = [], []
     for megabytes in sorted(options.megabytes):
-        table = Table(f"CPU µs per request, full at {megabytes} MB", options.servers, reference="redis88")
+        table = Table(f"CPU µs per request, full at {megabytes} MB", options.servers)
         tables.append(table)
         costs.append(measure_size(megabytes, options, table))
     if len(costs) > 1:

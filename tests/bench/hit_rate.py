@@ -46,7 +46,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=30, help="the minimum duration of each trace")
     options = parse_options(parser)
     title = f"Hit rate in %, {options.megabytes} MB"
-    table = Table(title, options.servers, reference="redis88")
+    table = Table(title, options.servers)
     for size in options.value_bytes:
         value = b"v" * size
         trace = zipf_trace(DATA_PER_LIMIT * (options.megabytes << 20) // (size + KEY_BYTES), options.exponent)

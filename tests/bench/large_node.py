@@ -56,13 +56,13 @@ def main() -> int:
     def row(event: str, figure: str) -> dict[str, float]:
         return {name: getattr(figures, figure) for name, figures in results[event].items()}
 
-    cpu = Table("CPU seconds, with child processes", options.servers, reference="redis88")
+    cpu = Table("CPU seconds, with child processes", options.servers)
     for event in results:
         cpu.add(event, row(event, "cpu_seconds"))
-    seconds = Table("Seconds", options.servers, reference="redis88")
+    seconds = Table("Seconds", options.servers)
     seconds.add("BGSAVE", row("BGSAVE", "seconds"), at_most=MAX_SAVE_RATIO)
     seconds.add("A full sync", row("A full sync", "seconds"))
-    memory = Table("Added resident MB", options.servers, ".1f", reference="redis88")
+    memory = Table("Added resident MB", options.servers, ".1f")
     for event in FILLS:
         if min(row(event, "added_mb").values()) > 0:  # a small run may fit in free memory
             memory.add(event, row(event, "added_mb"), at_most=MAX_MEMORY_RATIO)

@@ -46,7 +46,7 @@ class Table:
         servers: Sequence[str],
         number_format: str = ".2f",
         *,
-        reference: str | None = "redis7",
+        reference: str | None = "redis88",
     ) -> None:
         self.missed: list[str] = []
         self._title = title

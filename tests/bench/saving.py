@@ -14,7 +14,7 @@ from tests.processes.nodes import ask
 
 
 def main() -> None:
-    parser = argument_parser(__doc__, servers=("shoal", "pure", "redis7"))
+    parser = argument_parser(__doc__, servers=("shoal", "pure", "redis88"))
     parser.add_argument("--keys", type=int, default=1_000_000)
     options = parse_options(parser)
     measured = {name: speeds(PROGRAMS[name].command, options.keys) for name in options.servers}

@@ -25,7 +25,7 @@ ENDLESS = 2_000_000_000
 
 
 def main() -> None:
-    parser = argument_parser(__doc__, servers=("shoal", "pure", "redis7"))
+    parser = argument_parser(__doc__, servers=("shoal", "pure", "redis88"))
     parser.add_argument("--keys", type=int, nargs="+", default=[10_000, 1_000_000, 5_000_000])
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 50, 500, 5000])
     parser.add_argument("--seconds", type=float, default=0.4, help="the length of a round")

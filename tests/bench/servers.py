@@ -56,7 +56,7 @@ PROGRAMS = {
 }
 WITH_MODULES = {name: name for name in ("shoal", "pure", "stack74", "stack88")} | {"redis88": "stack88"}
 """The program that stands for a server where JSON, search or another module is needed."""
-USUAL_SERVERS = ("shoal", "pure", "redis7", "redis82", "valkey9")
+USUAL_SERVERS = ("shoal", "pure", "redis88", "valkey9")
 NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
 CLUSTER_MODE = ("--cluster-enabled", "yes")
 NO_SYNC_DELAY = ("--repl-diskless-sync-delay", "0")
