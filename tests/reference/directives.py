@@ -57,9 +57,8 @@ def _ignored(directives: list[Directive[object]]) -> str:
 
 
 def _facts(directive: Directive[object]) -> tuple[str, str, str]:
-    is_own = directive.origin == "shoal" or directive.name in TEXTS["own-with-a-prefix-of-redis"]
     default = " ".join(directive.file_lines(directive.default)) if directive.show(directive.default) else ""
-    name = f"`{directive.name}` {OWN}" if is_own else f"`{directive.name}`"
+    name = f"`{directive.name}` {OWN}" if directive.origin == "shoal" else f"`{directive.name}`"
     return name, "`" + default.strip('"') + "`" if default else "", _how_it_changes(directive)
 
 

@@ -49,8 +49,10 @@ UNLIMITED, _MOST = -1, (1 << 63) - 1
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4, shareable=True))
 TIMEOUT = directive("search-timeout", Integer(500, minimum=0, shareable=True))
-MAX_TIMEOUT = directive("search-max-timeout", Integer(1000, minimum=0))
-MAX_AGGREGATE_MEMORY = directive("search-max-aggregate-memory", Memory(256 << 20, maximum=1 << 62))
+MAX_TIMEOUT = directive("search-max-timeout", Integer(1000, minimum=0, origin="shoal"))
+MAX_AGGREGATE_MEMORY = directive(
+    "search-max-aggregate-memory", Memory(256 << 20, maximum=1 << 62, origin="shoal")
+)
 
 
 def _limit(name: str, default: int, minimum: int = UNLIMITED) -> Setting[int]:
