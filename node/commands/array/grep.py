@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import compress
+from itertools import compress, islice
 
 from shoal.node.commands.array.elements import index_reply, parse_index, parse_limit, read_array
 from shoal.node.commands.array.expressions import TOO_COMPLEX, compile_expression
-from shoal.node.commands.array.long_reads import run_read
+from shoal.node.commands.array.long_reads import Rows, run_read
 from shoal.node.commands.budget import BYTES_PER_UNIT, CHECK_EVERY, Budget
 from shoal.node.commands.call import Call, Steps
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -20,7 +20,7 @@ from shoal.node.resp.replies import CommandError, Reply
 MAX_PREDICATES, MAX_EXPRESSION_BYTES = 250, 2048
 MAX_STATES = 100_000
 MAX_ELEMENT_COST = 1 << 24
-"""One element cannot be searched in steps. At worst, it costs its bytes times the states of the patterns."""
+"""One test of one element cannot pause. At worst, it costs the bytes times the states of the pattern."""
 _TOO_LARGE = "ERR an element is too large for these patterns"
 _STEP_COST = CHECK_EVERY * BYTES_PER_UNIT
 _CALL_COST = 8
@@ -30,7 +30,8 @@ Test = Callable[[list[bytes]], Iterable[object]]
 
 class _Search:
     def __init__(self, arguments: Sequence[bytes]) -> None:
-        self._limit, self._combine, self._states = INT64_MAX, any, 0
+        self._limit, self._combine = INT64_MAX, any
+        self._states = self._most_states = 0
         predicates: list[tuple[bytes, bytes]] = []
         flags, rest = set(), iter(arguments)
         for name in map(bytes.upper, rest):
@@ -58,53 +59,67 @@ class _Search:
         self._with_values, self._ignores_case = b"WITHVALUES" in flags, b"NOCASE" in flags
         self._tests = [self._compile(name, text) for name, text in predicates]
 
-    def _compile(self, name: bytes, text: bytes) -> Test:
+    def _compile(self, name: bytes, text: bytes) -> tuple[Test, int]:
+        """Return a predicate's test and its states."""
         if name == b"RE":
             matches, states = compile_expression(text, self._ignores_case)
-            self._add_states(max(states, len(text)), TOO_COMPLEX)
-            return partial(map, matches)
+            return partial(map, matches), self._add_states(max(states, len(text)), TOO_COMPLEX)
         text = text.lower() if self._ignores_case else text
-        self._add_states(len(text) if name == b"GLOB" else 1, "ERR the patterns are too long")
+        states = self._add_states(
+            max(len(text), 1) if name == b"GLOB" else 1, "ERR the patterns are too long"
+        )
         if name == b"GLOB":
-            return partial(map, compile_glob(text))
+            return partial(map, compile_glob(text)), states
         if name == b"EXACT":
-            return lambda texts: [each == text for each in texts]
-        return partial(_contain, text)
+            return lambda texts: [each == text for each in texts], states
+        return partial(_contain, text), states
 
-    def _add_states(self, states: int, error: str) -> None:
-        self._states += max(states, 1)
+    def _add_states(self, states: int, error: str) -> int:
+        self._states += states
+        self._most_states = max(self._most_states, states)
         if self._states > MAX_STATES:
             raise CommandError(error)
+        return states
 
     def _batches(self, indexes: Sequence[int], texts: list[bytes]) -> Iterator[tuple[Run, int]]:
-        """Halve a run until each part fits in a step. Yields the parts with their costs."""
-        cost = (sum(map(len, texts)) + _CALL_COST * len(texts)) * self._states
-        if cost > _STEP_COST and (half := len(texts) // 2):
+        """Halve a run until any one test of a part fits in a step. Yields the parts with their sizes."""
+        size = sum(map(len, texts)) + _CALL_COST * len(texts)
+        if size * self._most_states > _STEP_COST and (half := len(texts) // 2):
             yield from self._batches(indexes[:half], texts[:half])
             yield from self._batches(indexes[half:], texts[half:])
-        elif cost > MAX_ELEMENT_COST and self._states > 1:
+        elif size * self._most_states > MAX_ELEMENT_COST and self._most_states > 1:
             raise CommandError(_TOO_LARGE)
         else:
-            yield (indexes, texts), cost
+            yield (indexes, texts), size
 
-    def _passing(self, texts: list[bytes]) -> Iterable[int]:
-        texts = list(map(bytes.lower, texts)) if self._ignores_case else texts
-        columns = [test(texts) for test in self._tests]
+    def _passing(self, texts: list[bytes], size: int, budget: Budget) -> Generator[None, None, Iterable[int]]:
+        texts, columns = (
+            list(map(bytes.lower, texts)) if self._ignores_case else texts,
+            list[Iterable[object]](),
+        )
+        for test, states in self._tests:
+            if columns:  # a lone test stays lazy, so that LIMIT can end it
+                columns[-1] = list(columns[-1])
+            if budget.spend(1, size * states):
+                yield
+            columns.append(test(texts))
         passes = columns[0] if len(columns) == 1 else map(self._combine, zip(*columns, strict=True))
         return compress(range(len(texts)), passes)
 
-    def run(self, runs: Iterator[Run], budget: Budget) -> Steps:
-        found: list[Reply] = []
+    def run(self, runs: Iterator[Run], found: Rows, budget: Budget) -> Steps:
         for run in runs:
-            for (indexes, texts), cost in self._batches(*run):
-                for rank in self._passing(texts):
+            for (indexes, texts), size in self._batches(*run):
+                ranks = yield from self._passing(texts, size, budget)
+                rows: list[Reply] = []
+                for rank in islice(ranks, min(self._limit - found.count, len(texts))):
                     index = index_reply(indexes[rank])
-                    found.append([index, texts[rank]] if self._with_values else index)
-                    if len(found) == self._limit:
-                        return found
-                if budget.spend(len(self._tests), cost):
+                    rows.append([index, texts[rank]] if self._with_values else index)
+                found.extend(rows, size if self._with_values and rows else 0)
+                if found.count == self._limit:
+                    return found.reply()
+                if budget.spend(len(rows)):
                     yield
-        return found
+        return found.reply()
 
 
 def _contain(wanted: bytes, texts: list[bytes]) -> list[bool]:
@@ -119,4 +134,4 @@ def argrep(call: Call, key: bytes, first: bytes, last: bytes, *arguments: bytes)
     if not value:
         return []
     start, end = (value.span() - 1 if bound is None else bound for bound in bounds)
-    return run_read(call, search.run(value.runs(start, end, is_frozen=True), Budget()))
+    return run_read(call, search.run(value.runs(start, end, is_frozen=True), Rows(call.protocol), Budget()))

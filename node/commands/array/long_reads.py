@@ -1,4 +1,4 @@
-"""Runs the steps of ARGREP and AROP."""
+"""Runs the steps of ARGREP and AROP, and collects long replies."""
 
 from __future__ import annotations
 
@@ -6,10 +6,40 @@ from typing import cast
 
 from shoal.node.commands.budget import Budget
 from shoal.node.commands.call import Call, Steps
-from shoal.node.resp.replies import Reply
+from shoal.node.resp.replies import Encodable, Reply
+from shoal.node.resp.writer import encode_reply
 
 MAX_ATOMIC_NS = 2_000_000_000
 _TOO_SLOW = "ERR the command takes too long without a pause: use a smaller range"
+_ROWS_AT_ONCE, _BYTES_AT_ONCE = 1024, 1 << 20
+
+
+class Rows:
+    """An array that is encoded as it grows. Otherwise the last step would encode and free all rows."""
+
+    def __init__(self, protocol: int) -> None:
+        self._protocol, self.count, self._size = protocol, 0, 0
+        self._parts: list[bytes] = []
+        self._latest: list[Reply] = []
+
+    def extend(self, rows: list[Reply], size: int) -> None:
+        """Their values have at most `size` bytes."""
+        self._size += size
+        self._latest += rows
+        self.count += len(rows)
+        if len(self._latest) >= _ROWS_AT_ONCE or self._size >= _BYTES_AT_ONCE:
+            self._encode()
+
+    def _encode(self) -> None:
+        self._parts.append(encode_reply(self._latest, self._protocol).partition(b"\n")[2])  # without a count
+        self._latest, self._size = [], 0
+
+    def reply(self) -> Reply:
+        if not self._parts:
+            return self._latest
+        if self._latest:
+            self._encode()
+        return Encodable.of_parts([b"*%d\r\n" % self.count, *self._parts])
 
 
 def run_read(call: Call, steps: Steps) -> Reply:

@@ -92,6 +92,33 @@ def test_costs_follow_the_elements_and_patterns_are_bounded() -> None:
     assert ask(ours, f"ARDELRANGE a {MAX_INDEX} 0; EXISTS a") == b":2\r\n:0\r\n"
 
 
+def test_the_predicates_of_a_search_take_turns_on_a_large_element() -> None:
+    ours, pauses = Ours(), []
+    ask(ours, f"ARMSET a 0 {'a' * 200_000} 1 b")
+
+    class Counted(Call):
+        def run_in_steps(self, steps: Steps | Preparation) -> Reply:
+            pauses.extend(steps)
+
+    assert ask(ours, "ARGREP a - +" + " EXACT b MATCH c" * 50) == b"*1\r\n:1\r\n"
+    call = Counted(ours.server.keyspace, Random(0), ours.session.encoding_limits)
+    argrep(call, b"a", b"-", b"+", *[b"MATCH", b"c"] * 50)
+    assert len(pauses) >= 49
+
+
+@pytest.mark.parametrize(("size", "length"), [(3000, 1), (2048, 1), (30, 100_000)])
+def test_a_search_encodes_a_long_reply_in_its_steps(size: int, length: int) -> None:
+    ours = Ours()
+    ask(ours, f"ARSET a {(1 << 63) - 9}" + f" {'x' * length}" * size)
+    call = Call(ours.server.keyspace, Random(0), ours.session.encoding_limits)
+    assert len(argrep(call, b"a", b"-", b"+", b"MATCH", b"x", b"WITHVALUES").parts) > 2
+    for protocol in (2, 3):
+        ask(ours, f"HELLO {protocol}")
+        for form in ("{}", "{} LIMIT 1500", "MULTI; {}; EXEC", "EVAL return(redis.call(unpack(ARGV))) 0 {}"):
+            found = ask(ours, form.format("ARGREP a - + MATCH x WITHVALUES"))
+            assert found == ask(ours, form.format(f"ARSCAN a 0 {MAX_INDEX}"))
+
+
 def test_a_long_read_ignores_later_writes_and_has_a_limit_if_it_cannot_pause() -> None:
     ours, seconds = Ours(), count()
     ask(ours, "ARSET a 0" + " 1" * 50_000)
