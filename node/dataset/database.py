@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import cast
 
+from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.key_access import WRONG_TYPE as WRONG_TYPE
 from shoal.node.dataset.observers import Change
 from shoal.node.dataset.stored_keys import StoredKeys
@@ -36,14 +37,21 @@ class Database(StoredKeys):
         keyspace.misses += misses
         return values
 
-    def read_hashes(self, keys: Sequence[bytes]) -> list[HashValue | None]:
-        """`read_hash` for each key, with a fast path for when none is missing or has fields that expire."""
+    def view_hash(self, key: bytes) -> HashValue | LiveFields | None:
+        """Read a hash for a query. It only hides expired fields, since deleting them updates each index."""
+        value = self.read(key)
+        if isinstance(value, ExpiringHash) and value.expiries.has_due(self.keyspace.now_ms):
+            return LiveFields(value, self.keyspace.now_ms) or None
+        return value if isinstance(value, HashValue) else None
+
+    def view_hashes(self, keys: Sequence[bytes]) -> list[HashValue | LiveFields | None]:
+        """`view_hash` for each key, with a fast path for when none is missing or has fields that expire."""
         values = list(map(self.store.touch, keys))
         kinds = set(map(type, values))
         if not all(issubclass(kind, HashValue) and not issubclass(kind, ExpiringHash) for kind in kinds):
-            return list(map(self.read_hash, keys))
+            return list(map(self.view_hash, keys))
         self.keyspace.hits += len(keys)
-        return cast(list[HashValue | None], values)
+        return cast("list[HashValue | LiveFields | None]", values)
 
     # --- writing -----------------------------------------------------------------------------------
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
@@ -38,6 +39,10 @@ class LiveFields:
     def copied(self) -> HashValue | None:
         """The live fields as a hash, or None if there are none."""
         return self._value.at_time(self._now_ms) or None
+
+    def flattened(self) -> Iterable[bytes]:
+        live = self.copied()
+        return live.flattened() if live else ()
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         cursor, fields = self._value.scan(cursor, count)

@@ -207,7 +207,7 @@ def read_document(db: Database, key: bytes, is_json: bool) -> Document | None:
     if is_json:
         value = db.read_as(key, json.Document)
         return None if value is None else JsonDocument(value)
-    fields = db.read_hash(key)
+    fields: Any = db.view_hash(key)
     return None if fields is None else HashDocument(fields)
 
 

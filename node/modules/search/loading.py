@@ -94,10 +94,9 @@ class Loader:
         if self._terms is not None:
             columns[MATCHED_TERMS] = self._terms.column(ids)
         keys = picked(self._index.keys, ids.tolist())
-        # Reading a hash can delete its expired fields, and so change the index. It is not used from here on.
         db = self._db
         documents = (
-            [db.read_as(key, json.Document) for key in keys] if self._is_json else db.read_hashes(keys)
+            [db.read_as(key, json.Document) for key in keys] if self._is_json else db.view_hashes(keys)
         )
         self._budget.spend(len(keys))
         column_of = self._of_json if self._is_json else self._of_hashes

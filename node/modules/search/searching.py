@@ -194,7 +194,7 @@ class Search(QueryRequest):
         db, is_json, is_whole = call.db, definition.is_json, options.returned is None
         is_plain = is_whole and not (is_json or distances) and not definition.hidden_fields
         if is_plain and len(keys) <= _ROWS_PER_CHECK:  # the usual page
-            hashes = map(db.read_hash, keys[skipped:])
+            hashes = map(db.view_hash, keys[skipped:])
             contents[skipped:] = [[] if each is None else list(each.flattened()) for each in hashes]
             return payloads, contents
         layout, hidden = self._layout(), definition.hidden_fields

@@ -15,7 +15,7 @@ ORIGIN = "PARAMS", 2, "q", blob(0.1, 0.37)
 
 @pytest.fixture(params=range(2))
 def nodes(request):
-    """No query below reads a hash, because that would delete its expired fields."""
+    """No query may delete the expired fields. It would wait while each of their hashes is indexed again."""
     rng, expired, deleted = Random(request.param), Searcher(), Searcher()
     for node in (expired, deleted):
         node(*create_command(False))
@@ -54,3 +54,17 @@ def test_sorting_and_grouping_see_the_same_values(nodes, monkeypatch):
         assert expired == deleted
     for line in ("FT.AGGREGATE i * GROUPBY 1 @h REDUCE SUM 1 @n SORTBY 1 @h MAX 99", "FT.TAGVALS i h"):
         assert nodes[0].run(line) == nodes[1].run(line)
+
+
+def test_rows_have_the_same_fields(nodes):
+    for line in (
+        "FT.SEARCH i *",
+        "FT.SEARCH i * RETURN 2 g n",
+        "FT.SEARCH i tea HIGHLIGHT",
+        "FT.AGGREGATE i * LOAD *",
+        "FT.AGGREGATE i * LOAD 2 @g @h",
+    ):
+        expired, deleted = (
+            [sorted(row.items()) for row in node.rows(line, "LIMIT", 0, 99)] for node in nodes
+        )
+        assert expired and sorted(expired) == sorted(deleted), line
