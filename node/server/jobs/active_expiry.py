@@ -10,6 +10,8 @@ what the last turn added. The backlog then cannot grow, and a batch stays in pro
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
 from shoal.node.dataset.expiry.newer_streams import NewerStreams, visit_due_streams
@@ -25,6 +27,9 @@ MAX_WATCHED_DATABASES = 16
 """`latest_ms` is asked before each sleep, so its cost must not grow with `databases`."""
 
 EXPIRED_KEYS_PER_TURN = 100
+
+BATCH_NS, KEYS_PER_CLOCK_CHECK = 3_000_000, 4
+"""With an index, a batch also ends by time. Search needs milliseconds to forget one long text."""
 
 MAX_COUNTED_CHANGES = 20_000
 """Limits the batch after a command such as FLUSHDB, which counts many changes for little work."""
@@ -101,13 +106,25 @@ class ActiveExpiry:
         self._timer.record_spike("expire-cycle", began_ns)
 
     def _expire_keys(self, database: Database, added: int) -> None:
-        limit = _batch_size(added)
-        if database.expire_due(limit) == limit:
+        if self._delete_batch(database, Database.expire_due, added):
             self._expiries_left[database.index] = database.store.expiry_count
 
     def _expire_fields(self, database: Database, added: int) -> None:
+        self._has_fields_left |= self._delete_batch(database, expire_due_fields, added)
+
+    def _delete_batch(self, database: Database, delete: Callable[[Database, int], int], added: int) -> bool:
+        """Returns whether more may be due. The clock never cuts the part that keeps up with the clients."""
         limit = _batch_size(added)
-        self._has_fields_left |= expire_due_fields(database, limit) == limit
+        if not database.indexes.filters:
+            return delete(database, limit) == limit
+        ends_ns = self._timer.clock_ns() + BATCH_NS
+        count = limit - EXPIRED_KEYS_PER_TURN + KEYS_PER_CLOCK_CHECK
+        while delete(database, count) == count:
+            limit -= count
+            if not limit or self._timer.clock_ns() > ends_ns:
+                return True
+            count = min(limit, KEYS_PER_CLOCK_CHECK)
+        return False
 
 
 def _batch_size(added: int) -> int:

@@ -68,3 +68,20 @@ def test_rows_have_the_same_fields(nodes):
             [sorted(row.items()) for row in node.rows(line, "LIMIT", 0, 99)] for node in nodes
         )
         assert expired and sorted(expired) == sorted(deleted), line
+
+
+@pytest.mark.parametrize("line", ["PEXPIRE {} 50", "HPEXPIRE {} 50 FIELDS 1 t"])
+def test_a_turn_deletes_fewer_expired_documents_if_their_index_is_slow(line):
+    node = Searcher()
+    node.run("FT.CREATE i SCHEMA t TEXT")
+    for key in range(50):
+        node("HSET", key, "t", "word")
+        node.run(line.format(key))
+
+    def take_a_millisecond(id_, key):
+        node.clock_ns += 1_000_000
+
+    node.index().readers.append(take_a_millisecond)
+    while left := len(node.keyspace):
+        node.server.begin_turn(node.keyspace.now_ms + (100 if left == 50 else 0))
+        assert 0 < left - len(node.keyspace) <= 5
