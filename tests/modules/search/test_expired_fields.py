@@ -15,7 +15,7 @@ ORIGIN = "PARAMS", 2, "q", blob(0.1, 0.37)
 
 @pytest.fixture(params=range(2))
 def nodes(request):
-    """No query below reads a hash, because that would delete its expired fields."""
+    """No query may delete the expired fields. It would wait while each of their hashes is indexed again."""
     rng, expired, deleted = Random(request.param), Searcher(), Searcher()
     for node in (expired, deleted):
         node(*create_command(False))
@@ -54,3 +54,34 @@ def test_sorting_and_grouping_see_the_same_values(nodes, monkeypatch):
         assert expired == deleted
     for line in ("FT.AGGREGATE i * GROUPBY 1 @h REDUCE SUM 1 @n SORTBY 1 @h MAX 99", "FT.TAGVALS i h"):
         assert nodes[0].run(line) == nodes[1].run(line)
+
+
+def test_rows_have_the_same_fields(nodes):
+    for line in (
+        "FT.SEARCH i *",
+        "FT.SEARCH i * RETURN 2 g n",
+        "FT.SEARCH i tea HIGHLIGHT",
+        "FT.AGGREGATE i * LOAD *",
+        "FT.AGGREGATE i * LOAD 2 @g @h",
+    ):
+        expired, deleted = (
+            [sorted(row.items()) for row in node.rows(line, "LIMIT", 0, 99)] for node in nodes
+        )
+        assert expired and sorted(expired) == sorted(deleted), line
+
+
+@pytest.mark.parametrize("line", ["PEXPIRE {} 50", "HPEXPIRE {} 50 FIELDS 1 t"])
+def test_a_turn_deletes_fewer_expired_documents_if_their_index_is_slow(line):
+    node = Searcher()
+    node.run("FT.CREATE i SCHEMA t TEXT")
+    for key in range(50):
+        node("HSET", key, "t", "word")
+        node.run(line.format(key))
+
+    def take_a_millisecond(id_, key):
+        node.clock_ns += 1_000_000
+
+    node.index().readers.append(take_a_millisecond)
+    while left := len(node.keyspace):
+        node.server.begin_turn(node.keyspace.now_ms + (100 if left == 50 else 0))
+        assert 0 < left - len(node.keyspace) <= 5
