@@ -15,6 +15,7 @@ from shoal.node.compatibility.table_views import AccessView, ExpiryView, ValueVi
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.key_expiry import GROUP_COUNT, GROUP_SHIFT, slots_of_group
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_ids import MAX_ID
 from shoal.node.dataset.types.stream_nodes import Entry
@@ -33,6 +34,9 @@ class OldDatabase(Database):
     def add_many(self, values: Mapping[bytes, Value]) -> bytes | None:
         """`add` several keys. Stops at the first key that exists and returns it."""
         return next((key for key, value in values.items() if not self.add(key, value)), None)
+
+    def read_hashes(self, keys: Iterable[bytes]) -> list[HashValue | None]:
+        return list(map(self.read_hash, keys))
 
     def table_for_change(self, key: bytes) -> ValueView | None:
         """Like `touch`, but returns the key's slot, in which the caller may replace the value."""

@@ -62,6 +62,7 @@ REPLACED = {
     "Database.add_many": "Database.add",
     "Database.expires": "Database.store.next_expiry",
     "Database.last_access": "Database.store.last_access",
+    "Database.read_hashes": "Database.read_hash",
     "Database.replace_access_table": "Database.store.set_last_access",
     "Database.restore_access": "Database.store.set_last_access",
     "Database.table_for_change": "Database.replace",

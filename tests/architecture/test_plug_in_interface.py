@@ -10,6 +10,7 @@ import pytest
 from shoal import plugin
 from shoal.node.compatibility.moved_modules import PATHS
 from tests.architecture.source_index import ROOT
+from tests.unit.server.client import World
 
 pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
 
@@ -64,3 +65,11 @@ def test_a_former_path_gives_the_same_module():
 def test_a_path_that_never_existed_is_not_found():
     with pytest.raises(ModuleNotFoundError):
         import_module("shoal.node.commands.trees")
+
+
+def test_a_plug_in_can_still_read_several_hashes():
+    import_module("shoal.node.compatibility.old_names").install()
+    world = World()
+    world.client()("HSET", "a", "field", "value")
+    found, missing = world.server.keyspace.databases[0].read_hashes([b"a", b"b"])
+    assert (dict(found), missing) == ({b"field": b"value"}, None)
