@@ -156,6 +156,8 @@ class ServerSession(Session):
     def has_room_for(self, size: int, kept: int = 0) -> bool:
         if self.server.config.maxmemory_policy == "noeviction":
             kept = self.keyspace.data_bytes
+        else:  # nothing is evicted within a transaction or script, so its writes must not add up for ever
+            kept = max(kept, self.keyspace.data_bytes - self.keyspace.max_data_bytes)
         return self.is_replaying or kept + size <= self.keyspace.max_data_bytes
 
     def may_read_every_key(self, *args: bytes) -> bool:

@@ -93,10 +93,8 @@ class _Search:
             yield (indexes, texts), size
 
     def _passing(self, texts: list[bytes], size: int, budget: Budget) -> Generator[None, None, Iterable[int]]:
-        texts, columns = (
-            list(map(bytes.lower, texts)) if self._ignores_case else texts,
-            list[Iterable[object]](),
-        )
+        texts = list(map(bytes.lower, texts)) if self._ignores_case else texts
+        columns: list[Iterable[object]] = []
         for test, states in self._tests:
             if columns:  # a lone test stays lazy, so that LIMIT can end it
                 columns[-1] = list(columns[-1])

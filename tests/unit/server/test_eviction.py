@@ -394,3 +394,13 @@ def test_a_small_payload_must_not_expand_beyond_the_limit(
     assert client("GET", "a") == "old"
     limit(world, policy, 3_000_000)
     assert [client("RESTORE", "a", 0, payload, "REPLACE") for _ in range(2)] == ["OK", "OK"]
+
+
+def test_small_payloads_must_not_add_up_in_a_transaction(world: World, client: Client) -> None:
+    packed = b"\x00x" + b"\xe0\xff\x00" * 8000
+    payload = seal(b"\x00" + compressed_head(len(packed), 1 + 264 * 8000) + packed)
+    limit(world, "allkeys-lru", 3_000_000)
+    client("MULTI")
+    for key in "abcd":
+        client("RESTORE", key, 0, payload)
+    assert [str(reply).split()[0] for reply in client("EXEC")] == ["OK", "OK", "OOM", "OOM"]
