@@ -47,7 +47,7 @@ async def run_why(
         )
     if text is None:
         text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
-    subject = find_subject(survey, text, kind, database)
+    subject = find_subject(survey, text, kind, database, observer.seed_node)
     relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
     problems, cautions = (
         [each for each in relevant if each.is_warning == wanted] for wanted in (False, True)

@@ -9,12 +9,13 @@ from dataclasses import dataclass, replace
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
-from shoal.cli.network.addresses import obvious_address
+from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.observe.databases import DatabaseRow, database_rows
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.databases import home_ranges, name_databases
 from shoal.cli.topology.single_shard import failover_warnings, growth_facts
+from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.history import Note
@@ -47,7 +48,9 @@ class Subject:
         return has_node or bool(slots & self.slots) or self.kind == "cluster"
 
 
-def find_subject(survey: Survey, text: str, kind: str | None, database: int = 0) -> Subject:
+def find_subject(
+    survey: Survey, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
+) -> Subject:
     """Without a kind, `text` is the first that fits: the cluster, a node, a slot, a database or a key."""
     if survey.is_cluster and database >= survey.root.node.databases:
         raise CliError(f"{survey.topology.seed} does not serve database {database}")
@@ -59,6 +62,9 @@ def find_subject(survey: Survey, text: str, kind: str | None, database: int = 0)
         return _database_subject(survey, text)
     matches = [member for member in survey.members.values() if _is_named(member, text)]
     if kind == "node" or (kind is None and (matches or obvious_address(text))):
+        # In a container, a node announces another address than 127.0.0.1, and all nodes have the same port.
+        if len(matches) != 1 and seed and seed.id in survey.members and _is_address(seed.address, text):
+            matches = [survey.members[seed.id]]
         if len(matches) != 1:
             raise CliError(
                 f"{text} does not name one node; give one of {listing(matches or survey.members.values())}, "
@@ -141,8 +147,11 @@ def _single_shard_facts(survey: Survey) -> list[str]:
 def _is_named(member: Member, text: str) -> bool:
     addresses = [member.announced, *([member.reading.node.address] if member.reading else [])]
     is_prefix = len(text) >= _MIN_ID_PREFIX and text.isalnum() and member.id.startswith(text.lower())
-    is_named = any(text in (str(address), str(address.port)) for address in addresses)
-    return is_prefix or is_named or obvious_address(text) in addresses
+    return is_prefix or any(_is_address(address, text) for address in addresses)
+
+
+def _is_address(address: Address, text: str) -> bool:
+    return text in (str(address), str(address.port)) or obvious_address(text) == address
 
 
 def _shard(survey: Survey, member: Member) -> frozenset[str]:

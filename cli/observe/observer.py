@@ -58,7 +58,7 @@ class Observer:
         first = self._probes[self._seed].result
         if not isinstance(first, Reading):
             raise first or CliError(f"{self._seed} did not answer")
-        self.survey = self._survey(first)
+        self.seed_node, self.survey = first.node, self._survey(first)
         await self._update(inf)
         self._round_started = trio.current_time()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import ExitStack, suppress
 
 import hiredis
@@ -217,3 +218,13 @@ def test_subjects(tmp_path):
         ]:
             outcome = shoal("why", text, node.address, *options)
             assert answer in outcome.out + outcome.err
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
+def test_the_address_that_reached_a_node_names_it(tmp_path):
+    """As in a container, where a node answers on 127.0.0.1, but announces another address."""
+    elsewhere = ("--bind", "127.0.0.1", "127.0.0.2", "--cluster-announce-ip", "127.0.0.2")
+    with running_node(tmp_path, *CLUSTER_MODE, *elsewhere) as node:
+        form_cluster([node], 1)
+        outcome = shoal("why", node.address)
+        assert "is the primary of slots 0-16383" in outcome.out, outcome
