@@ -186,7 +186,7 @@ async def _send(
     for each in transfers:
         into = f" into DB {each.target}" if each.target != each.source else ""
         printer.line(f"*** Importing {each.keys} keys from DB {each.source}{into}")
-    with progress_for(printer) as progress:
+    with progress_for(printer, "Copying" if copy else "Moving") as progress:
         progress.begin(0, sum(each.keys for each in transfers))
         for each in transfers:
             await _select(cluster, link, each)

@@ -32,15 +32,15 @@ class ProgressDisplay(Protocol):
 class PlainProgress:
     """Prints a line for each group of slots moved, and the progress within a group that takes long."""
 
-    def __init__(self, printer: Printer) -> None:
-        self._printer = printer
+    def __init__(self, printer: Printer, verb: str) -> None:
+        self._printer, self._verb = printer, verb
         self._started = self._printed = time.monotonic()
         self._keys = self._all_keys = self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
         self._all_keys += keys
         with_slots = f"{count(slots, 'slot')} with " if slots else ""
-        self._printer.line(f"Moving {with_slots}about {count(keys, 'key')}.")
+        self._printer.line(f"{self._verb} {with_slots}about {count(keys, 'key')}.")
 
     def keys(self, count: int, size: int = 0) -> None:
         self._keys += count
@@ -137,8 +137,8 @@ def _size(size: int) -> str:
     return f", {size / 1e6:.1f} MB" if size else ""
 
 
-def progress_for(printer: Printer) -> ProgressDisplay:
+def progress_for(printer: Printer, verb: str = "Moving") -> ProgressDisplay:
     """Return a bar for a terminal, and plain lines otherwise."""
     if printer.is_terminal and not printer.as_json:
         return BarProgress(printer)
-    return PlainProgress(printer)
+    return PlainProgress(printer, verb)

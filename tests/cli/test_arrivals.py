@@ -131,6 +131,12 @@ def test_the_count_does_not_wait_for_ever_for_a_target_with_nothing_to_evict(sou
     assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
 
 
+def test_an_import_says_whether_it_copies_or_moves(source, target):
+    source.ask("SET", "key", "value")
+    assert "Copying about 1 key." in move(source, target, "--copy").lines
+    assert "Moving about 1 key." in move(source, target).lines
+
+
 def test_refused_keys_stay_on_the_source(source, target):
     fill(source)
     limit(target, "1mb", "noeviction")
