@@ -134,7 +134,10 @@ def test_a_node_that_would_listen_nowhere_does_not_start(tmp_path: Path) -> None
 
 
 def test_a_directive_without_effect_is_logged(tmp_path: Path) -> None:
-    with running_node(tmp_path, "--io-threads", "4") as node:
+    others = ("--hz", "20", "--propagation-error-behavior", "panic")
+    with running_node(tmp_path, "--io-threads", "4", *others) as node:
+        assert "hz has no effect" in node.log
+        assert "propagation-error-behavior has no effect" in node.log
         assert "io-threads has no effect: a node is one thread by design" in node.log
 
 

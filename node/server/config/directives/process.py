@@ -54,7 +54,7 @@ class ProcessDirectives:
     daemonize = YesNo(False, mutable=False)
     supervised = Choice("no", ("upstart", "systemd", "auto", "no"), mutable=False)
     pidfile = Text(mutable=False)
-    hz = Integer(10, 0)
+    hz = Integer(10, 0, caveat="none: INFO reports it, but no timer depends on it")
     dynamic_hz = YesNo(True, caveat="none: timers do not become dearer with more clients")
     set_proc_title = YesNo(True, mutable=False)
     proc_title_template = Text("{title} {listen-addr} {server-mode}", _title_template)

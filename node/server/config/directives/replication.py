@@ -62,5 +62,5 @@ class ReplicationDirectives:
     propagation_error_behavior = Choice(
         "ignore",
         ("ignore", "panic", "panic-on-replicas"),
-        caveat="differs: a replica stops before an unknown command",
+        caveat="none: a replica never skips an unknown command, and goes on after other errors",
     )
