@@ -11,22 +11,8 @@ import tempfile
 from pathlib import Path
 
 from tests.cli.runs import Place
-from tests.cli.transcripts import GUIDES, blocks, commands, matches
-from tests.patience import attempts
+from tests.cli.transcripts import GUIDES, blocks, commands, type_in
 from tests.ports import free_port
-
-
-def type_in(place: Place, command: str, shown: str) -> None:
-    """The guide tells its reader to repeat CLUSTER INFO, and no other command."""
-    print("$", command, flush=True)
-    adapted = command.replace(" --build", "").replace("redis-cli", "redis-cli --no-raw")
-    for _ in attempts():
-        status, out, errors = place.call("sh", "-c", adapted)
-        if status == 0 and matches(shown, out):
-            return
-        if "CLUSTER INFO" not in command:
-            break
-    raise SystemExit(f"Status {status}\n{out}{errors}")
 
 
 def main(folder: Path) -> None:
@@ -37,7 +23,9 @@ def main(folder: Path) -> None:
     try:
         for _, block in blocks((GUIDES / "compose.md").read_text()):
             for command, shown in commands(block):
-                type_in(place, command, shown)
+                print("$", command, flush=True)
+                adapted = command.replace(" --build", "").replace("redis-cli", "redis-cli --no-raw")
+                type_in(place, adapted, shown)
     finally:
         place.call("docker", "compose", "down", "--volumes")
 
