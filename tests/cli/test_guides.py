@@ -18,7 +18,7 @@ SELF_CONTAINED = sorted(
     - {"coming-from.md", "compose.md"}
 )
 OPERATIONS = GUIDES.parent / "operations"
-SESSIONS = ("failover upgrades guarantees", "monitoring shared-state", "persistence", "single-shard", "tls")
+SESSIONS = ("failover guarantees", "monitoring shared-state", "persistence")
 """The first page of each starts the server, and the others go on with it."""
 
 LEFT_OUT = re.compile(

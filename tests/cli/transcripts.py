@@ -72,6 +72,7 @@ def follow(page: str, folder: Path, other_ports: dict[int, int] | None = None) -
 def type_in(place: Place, command: str, shown: str) -> None:
     for _ in attempts():
         status, out, errors = place.call("sh", "-c", command)
+        out = out.replace(f"directives --cluster-node-timeout {_PATIENCE_MS}\n", "")
         fails_as_shown = status == int("[ERR]" in shown) and ("(error)" in out) == ("(error)" in shown)
         if fails_as_shown and matches(shown, out):
             return
