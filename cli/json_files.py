@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-from shoal.text_files import read_text
+from shoal.support.text_files import read_text
 
 Result = TypeVar("Result")
 

@@ -11,7 +11,7 @@ from enum import Enum
 
 from shoal.cluster.bus.messages import Message
 from shoal.cluster.events import SetSlot
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Keeping, Marker
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
     from fractions import Fraction

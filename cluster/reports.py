@@ -19,7 +19,7 @@ from shoal.cluster.nodes_conf.config_file import flag_names, format_open_slots, 
 from shoal.cluster.routing import endpoint_of, port_of
 from shoal.cluster.state.saved import saved_config
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 Value: TypeAlias = Union[bytes, int, "list[Value]", "dict[bytes, Value]", None]
 

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class RoutingSettings(Protocol):

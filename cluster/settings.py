@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_BUSY_SECONDS = 30.0
 DEFAULT_VALIDITY_FACTOR = 10

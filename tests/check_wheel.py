@@ -29,7 +29,7 @@ from urllib.parse import urlsplit
 import hiredis
 
 import shoal
-from shoal.node.modules.search.definition import LANGUAGES
+from shoal.node.modules.search.schema.definition import LANGUAGES
 from shoal.node.modules.vector_graph import MIN_ROWS
 from shoal.node.scripting.interpreter import NO_BRIDGE
 

@@ -7,12 +7,12 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeAlias
 
-from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import exemption_from_faults, refuse_inside_run
+from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials

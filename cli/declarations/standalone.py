@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 
-from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Declaration, Subparsers
@@ -12,6 +11,7 @@ from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
 from shoal.cli.shell.options import add_shell_command
 from shoal.cli.torture.options import add_torture_command
+from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 
 class Shell(Declaration):

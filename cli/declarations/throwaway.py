@@ -6,12 +6,12 @@ import time
 from argparse import REMAINDER, ArgumentParser, ArgumentTypeError, Namespace
 from typing import Any
 
-from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.console.argument_values import SeedAction, natural, path_name, positive, seconds
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
+from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "plain", "durable", "primaries", "replicas", "node_timeout")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}

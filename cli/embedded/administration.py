@@ -12,7 +12,6 @@ from pathlib import Path
 
 import trio
 
-from shoal._own_connections import declare_own
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -22,6 +21,7 @@ from shoal.cli.network.client import Credentials, open_links
 from shoal.cli.topology.creation import form_cluster
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.slot_plans import plan_cluster, plan_named_slots
+from shoal.support.own_connections import declare_own
 
 
 async def _form(login: Credentials, ports: Sequence[int], replicas: int, data_nodes: int) -> None:

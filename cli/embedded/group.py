@@ -13,7 +13,6 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Self
 
-from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
 from shoal.cli.embedded.clock import Clock, real_seconds
 from shoal.cli.embedded.directives import Config, check_names, render
 from shoal.cli.embedded.errors import Error, public_errors
@@ -26,6 +25,7 @@ from shoal.cli.embedded.threads import run_to_completion
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.node.resp.inline import split_words
+from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 PathName = str | os.PathLike[str]
 

@@ -13,8 +13,6 @@ from threading import RLock
 from typing import ClassVar
 from weakref import WeakSet
 
-from shoal._own_connections import declare_own
-from shoal._systems import CAN_RUN_NODES
 from shoal.cli.embedded.clock import Clock, real_seconds, tell_time
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.rules import Rule
@@ -24,6 +22,8 @@ from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.topology.info_fields import parse_info
+from shoal.support.own_connections import declare_own
+from shoal.support.systems import CAN_RUN_NODES
 
 REPLY_TIMEOUT = 30.0
 _END_OF_TURN_TIMEOUT = 2.0

@@ -18,7 +18,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.totals import Sample
 from shoal.cli.network.addresses import is_ip
-from shoal.http_server import HttpServer, Page, Response
+from shoal.support.http_server import HttpServer, Page, Response
 
 MAX_CONNECTIONS = 64
 SAMPLES_IN_STATE = 15

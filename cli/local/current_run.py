@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from shoal._own_connections import Connected, declare_own
 from shoal.cli.errors import CliError
+from shoal.support.own_connections import Connected, declare_own
 
 VARIABLE = "SHOAL_RUN"
 NODES_LINK = "nodes"

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
-from shoal.text_files import read_text
+from shoal.support.text_files import read_text
 
 Line = tuple[str, list[str]]
 """The name of a directive in lower case, and its arguments."""

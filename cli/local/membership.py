@@ -15,7 +15,7 @@ from shoal.cli.local.directives import effective_values
 from shoal.cli.local.state import CONFIG_FILE, LocalCluster, node_directory
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
-from shoal.text_files import read_text
+from shoal.support.text_files import read_text
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.single_shard import DIRECTIVES
-from shoal.text_files import read_text
+from shoal.support.text_files import read_text
 
 _DEFAULT_NODE_TIMEOUT_MS = 5000
 _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")

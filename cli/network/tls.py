@@ -31,7 +31,7 @@ class TlsOptions:
         """Raises CliError for a bad option."""
         import ssl
 
-        from shoal.openssl import error_text, set_ciphersuites
+        from shoal.support.openssl import error_text, set_ciphersuites
 
         if self.key and not self.cert:
             raise CliError("--key needs --cert")
@@ -67,7 +67,7 @@ class TlsOptions:
 
 def describe_failure(problem: BaseException) -> str:
     """Say why a TLS connection broke before its first reply, and what to try."""
-    from shoal.openssl import error_text
+    from shoal.support.openssl import error_text
 
     while problem.__cause__ is not None:
         problem = problem.__cause__

@@ -13,7 +13,7 @@ from enum import IntEnum, IntFlag
 from functools import cache
 from typing import NamedTuple
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class MessageType(IntEnum):

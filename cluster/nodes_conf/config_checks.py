@@ -11,7 +11,7 @@ from dataclasses import replace
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.state.saved import SavedNode
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 Warn = Callable[[str], None]
 

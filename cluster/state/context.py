@@ -38,7 +38,7 @@ from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 _SAVE = PersistConfig(fsync=False)
 _TYPE_OF = {

@@ -12,7 +12,7 @@ from enum import Enum
 
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 HANDOFFS_FIELD = b"shoal-handoffs"
 """The auxiliary field of a snapshot that holds the records."""

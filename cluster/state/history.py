@@ -10,7 +10,7 @@ from enum import StrEnum
 from itertools import takewhile
 from typing import NamedTuple
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 CAPACITY = 1024
 MAX_TEXT_LENGTH = 1000

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from shoal.cluster.state.markers import parse_number
 from shoal.cluster.state.names import is_address
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class FormerAddress(NamedTuple):

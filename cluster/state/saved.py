@@ -7,7 +7,7 @@ from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.replacements import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

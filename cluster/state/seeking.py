@@ -10,7 +10,7 @@ from shoal.cluster.settings import Layout, Seed
 from shoal.cluster.state.founding_plans import Plan, Promises, Seat, parse_plan, parse_port, parse_promises
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.spec import Spec, format_layout, parse_layout, parse_spec
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_NOTE_LENGTH = 400
 

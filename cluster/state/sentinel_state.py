@@ -9,7 +9,7 @@ from typing import NamedTuple
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Members, parse_members, parse_number
 from shoal.cluster.state.view import Node
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalSnt")
 """These facts travel as MODULE messages, which other servers and earlier releases ignore."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

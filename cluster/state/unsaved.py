@@ -44,7 +44,7 @@ from shoal.cluster.effects import (
 )
 from shoal.cluster.state import sentinel_state
 from shoal.cluster.state.view import ClusterView
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 Other = TypeVar("Other")
 _ROLES = NodeFlag.PRIMARY | NodeFlag.REPLICA

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from shoal.cluster.state.markers import parse_number
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalUpk")
 """A status travels as a MODULE message, which other servers ignore."""

@@ -25,7 +25,7 @@ from shoal.cluster.state.markers import (
 from shoal.cluster.state.record import NO_RECORD, Record, parse_record
 from shoal.cluster.state.spec import Spec, format_layout, parse_layouts, parse_spec
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 T = TypeVar("T")
 

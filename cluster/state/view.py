@@ -30,7 +30,7 @@ from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.variables import Variables
 from shoal.cluster.state.voter_list import VoterStatus
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True, eq=False)

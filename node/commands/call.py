@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.keyspace import Keyspace
@@ -16,6 +15,7 @@ from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.dataset.types.module_values import DATA_CLASSES, OWN_DATA, ModuleData
 from shoal.node.resp.limits import MAX_BULK_BYTES
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 D = TypeVar("D", bound=ModuleData)
 
@@ -159,7 +159,7 @@ class Call:
 
     @property
     def has_own_data(self) -> bool:
-        """Whether the command uses its database's own `ModuleData`. See `server/commands/own_data.py`."""
+        """Whether the command uses its database's own `ModuleData`. See `cluster_mode/own_data.py`."""
         return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
 
     def check_replicas_keep_own_data(self) -> None:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from xxhash import xxh3_64_hexdigest
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import Arg
 from shoal.node.dataset.database import WRONG_TYPE
 from shoal.node.dataset.types.values import StringValue, Value
 from shoal.node.resp.replies import CommandError
+from shoal.support.lazy_dataclasses import dataclass
 
 DIGEST_DIGITS = 16
 COMPARISONS = frozenset({b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence, Set
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.conditions import COMPARISONS, Condition
 from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import (
@@ -16,6 +15,7 @@ from shoal.node.dataset.algorithms.numbers import (
     require_integer,
 )
 from shoal.node.resp.replies import CommandError, quoted
+from shoal.support.lazy_dataclasses import dataclass
 
 NO_SUCH_DATABASE = "ERR DB index is out of range"
 SYNTAX_ERROR = "ERR syntax error"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class Answers(list[Any]):

@@ -11,9 +11,9 @@ from dataclasses import field
 from enum import Enum, IntFlag, auto
 from functools import cached_property
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class Flag(IntFlag):

@@ -45,6 +45,10 @@ MOVED = {
     "table_algebra",
     ("node.dataset", "node.dataset.types"): "hashes hyperloglog lazy_freeing list_nodes lists sizes "
     "sorted_sets stream_groups stream_ids stream_nodes streams values",
+    ("node.modules.search", "node.modules.search.rows"): "loading matched_terms paging payloads ranking "
+    "reading row_limits row_replies",
+    ("node.modules.search", "node.modules.search.schema"): "catalog create_arguments defining definition "
+    "dropping newer_forms special_fields stored_form vector_arguments",
     ("node.server", "node.resp"): "hidden_characters",
     ("node.server", "node.server.commands"): "handover",
     ("node.server", "node.server.config"): "extensions versions",
@@ -56,6 +60,11 @@ MOVED = {
     ("node.server.acl", "node.server.clients"): "access revoking",
     ("node.server.clients", "node.server.state"): "client_pause client_state transaction",
     ("node.server.cluster", "node.server.replication"): "open_slot_encoding",
+    ("node.server.commands", "node.server.commands.cluster_mode"): "cluster cluster_events cluster_members "
+    "cluster_migration cluster_slot_stats cluster_slots cluster_syncslots plain_link plain_slots "
+    "restore_keys sentinel shard_scope shared_state slot_keys",
+    ("node.server.commands", "node.server.commands.monitoring"): "commandlog hotkeys info info_constants "
+    "info_sections job_accounts latency memory plug_in_info slowlog",
     ("node.server.config", "node.resp"): "hidden_characters",
     ("node.server.monitoring", "node.server.metrics"): "readiness",
     ("node.server.monitoring", "node.server.state"): "statistics",
@@ -124,6 +133,10 @@ PATHS = {PACKAGE + former: PACKAGE + current for former, current in RENAMED.item
     f"shoal.{former}.{name}": f"shoal.{current}.{name}"
     for (former, current), names in MOVED.items()
     for name in names.split()
+}
+PATHS |= {
+    f"shoal.{name}": f"shoal.support.{name}"
+    for name in ("http_server", "lazy_dataclasses", "openssl", "text_files")
 }
 
 

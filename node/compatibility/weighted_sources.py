@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.structures.table import Table
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
+from shoal.support.lazy_dataclasses import dataclass
 
 Aggregate = Callable[[float, float], float]
 

@@ -14,8 +14,8 @@ from collections.abc import Collection, Container, Iterable, Sequence, Set
 from enum import IntEnum
 from typing import Protocol
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.types.values import Value
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class Change(IntEnum):

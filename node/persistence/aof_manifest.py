@@ -12,9 +12,9 @@ from __future__ import annotations
 from dataclasses import replace
 from enum import Enum
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_LINE_BYTES = 1024
 _NEEDS_QUOTES = frozenset(b" \"'\\\t\r\n")

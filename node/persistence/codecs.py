@@ -14,7 +14,6 @@ from itertools import chain, islice
 from struct import pack
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.types import values
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
@@ -30,6 +29,7 @@ from shoal.node.persistence.module_encoding import encode_saved, started
 from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal_parts
 from shoal.node.persistence.rdb_streams import encode_stream
 from shoal.node.resp.floats import format_float
+from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
     from shoal.node.dataset.types.arrays import ArrayValue

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple, TypeAlias
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.dataset.types.values import Value, is_empty, type_name
@@ -20,6 +19,7 @@ from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
 from shoal.node.persistence.module_encoding import AFTER_KEYS, IN_DATABASE, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, load_type
+from shoal.support.lazy_dataclasses import dataclass
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_decoding import decode_batch

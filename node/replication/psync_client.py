@@ -11,9 +11,9 @@ from __future__ import annotations
 from enum import Enum
 from typing import TypeAlias
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.replication.snapshot_framing import MalformedTransferError, SnapshotFraming
 from shoal.node.resp.writer import encode_command
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_LINE_BYTES = 64 * 1024
 READS_PADDED = b"padded"

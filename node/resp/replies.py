@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.bulk_strings import unframe
+from shoal.support.lazy_dataclasses import dataclass
 
 
 class Status(bytes):

@@ -26,7 +26,6 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from shoal._own_connections import declare_own
 from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.embedded_clock import EmbeddedClock
 from shoal.node.runtime.embedded_resets import Resets
@@ -36,6 +35,7 @@ from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.server.server import Server
+from shoal.support.own_connections import declare_own
 
 if TYPE_CHECKING:
     from shoal.node.runtime.embedded_rules import Rules

@@ -15,12 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from shoal._own_connections import is_own
 from shoal.node.dataset.eviction.last_access import skip_time
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.jobs.schedule import NOW
+from shoal.support.own_connections import is_own
 
 _ANSWER_SECONDS = 5
 _ANSWER_BYTES = 8

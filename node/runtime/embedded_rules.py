@@ -12,9 +12,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from shoal._own_connections import is_own
 from shoal.node.server.faults import Fault, Faults
 from shoal.node.server.server import Server
+from shoal.support.own_connections import is_own
 
 
 class Rules:

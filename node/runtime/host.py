@@ -20,7 +20,7 @@ from shoal.node.runtime.process.memory import peak_resident_bytes, resident_byte
 from shoal.node.runtime.process.trimming import trim_heap
 from shoal.node.runtime.process.working_directory import located
 from shoal.node.server.state.host import CpuTimes, ProcessFacts
-from shoal.text_files import read_text
+from shoal.support.text_files import read_text
 
 
 class RealHost:

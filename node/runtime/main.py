@@ -5,7 +5,7 @@ import os
 import signal
 import sys
 
-from shoal._systems import CAN_RUN_NODES, NEEDS_POSIX
+from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 
 def import_node() -> None:

@@ -20,7 +20,6 @@ from typing import Any, Literal, NoReturn, Protocol
 from lupa import lua51
 from lupa.lua51 import LuaError, LuaMemoryError, LuaRuntime
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.floats import format_lua_number
 from shoal.node.resp.inline import quote
@@ -29,6 +28,7 @@ from shoal.node.scripting.bounded_scripts import is_bounded
 from shoal.node.scripting.conversion import ARGUMENTS_MAX, boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.tail_calls import keep_frames
+from shoal.support.lazy_dataclasses import dataclass
 
 if IS_COMPILED:
     from shoal.node.scripting.native import library

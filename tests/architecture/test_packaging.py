@@ -23,6 +23,7 @@ from tests.architecture.source_index import PRODUCT, cython_files, files
 from tests.architecture.test_late_imports import IMPORT
 
 ROOT = Path(__file__).resolve().parents[2]
+UNLINKED = ("src/shoal/support", "src/shoal/type_kit")
 FOLDERS = ("cli", "cluster", "node")
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 REQUIRED = SETTINGS["tool"]["shoal"]["dependencies"]
@@ -36,7 +37,8 @@ def unpacked(tmp_path: Path) -> Path:
         shutil.copytree(ROOT / folder, tmp_path / folder, ignore=shutil.ignore_patterns("__pycache__"))
         (tmp_path / "src" / "shoal").mkdir(parents=True, exist_ok=True)
         (tmp_path / "src" / "shoal" / folder).write_text(f"../../{folder}")
-    shutil.copytree(ROOT / "src/shoal/type_kit", tmp_path / "src/shoal/type_kit")
+    for folder in UNLINKED:
+        shutil.copytree(ROOT / folder, tmp_path / folder)
     for path in (ROOT / "setup.py", ROOT / "pyproject.toml", *ROOT.glob("src/shoal/*.py")):
         shutil.copy(path, tmp_path / path.relative_to(ROOT))
     return tmp_path
@@ -68,10 +70,8 @@ def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
 
 def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     linked = modules(ROOT, monkeypatch)
-    sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
-    assert len(linked) == len(sources) + len(
-        [*ROOT.glob("src/shoal/*.py"), *ROOT.glob("src/shoal/type_kit/*.py")]
-    )
+    sources = [path for folder in (*FOLDERS, *UNLINKED) for path in (ROOT / folder).rglob("*.py")]
+    assert len(linked) == len(sources) + len([*ROOT.glob("src/shoal/*.py")])
     assert modules(unpacked, monkeypatch) == linked
 
 

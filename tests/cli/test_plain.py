@@ -16,10 +16,10 @@ from shoal import Cluster
 from shoal.cli.local.state import require_state
 from shoal.cluster.slots import home_slot
 from tests.cli.conftest import HOST, ask, client, eventually, shoal
-from tests.cli.test_local import ALONE
-from tests.cli.test_local_safety import LATER_FIELDS
-from tests.cli.test_local_safety import local as local
-from tests.cli.test_single_shard import USE_THE_SETTINGS, succeeds
+from tests.cli.local.test_local import ALONE
+from tests.cli.local.test_local_safety import LATER_FIELDS
+from tests.cli.local.test_local_safety import local as local
+from tests.cli.local.test_single_shard import USE_THE_SETTINGS, succeeds
 from tests.clients.packages import python_client
 from tests.ports import free_ports
 from tests.processes.nodes import running_node

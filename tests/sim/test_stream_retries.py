@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.sim.durable.test_durable import KEY, SLOT, cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.test_durable import KEY, SLOT, cut_replication, durable_cluster, send
 
 ADD = ("XADD", KEY, "IDMP", "producer", "message", "*", "f", "v")
 

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import pytest
 
-from shoal import lazy_dataclasses
+from shoal.support import lazy_dataclasses
 from tests.unit.garbage import cyclic_garbage
 
 USES = {

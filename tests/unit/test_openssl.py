@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from shoal import openssl
+from shoal.support import openssl
 
 SUITE = "TLS_AES_128_GCM_SHA256"
 

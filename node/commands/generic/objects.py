@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call, Preparation
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.generic.keys import place
@@ -20,6 +19,7 @@ from shoal.node.dataset.types.values import Value, encoding_of
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.aof_writer import restoring
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 NO_LFU = (
     "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when"

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from shoal.cluster.slots import key_slot
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
@@ -32,6 +31,7 @@ from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue, Value
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 NOT_A_SCORE = "ERR One or more scores can't be converted into double"
 THE_ELEMENT = b"#"

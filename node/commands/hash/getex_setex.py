@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.hash.events import fields_changed
@@ -22,6 +21,7 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key,
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
 from shoal.node.resp.replies import CommandError, Reply, quoted
+from shoal.support.lazy_dataclasses import dataclass
 
 _WRONG_NUMBER = "ERR wrong number of arguments for 'hsetex' command"
 _MAX_FIELDS = (1 << 31) - 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import islice
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import require_count
 from shoal.node.commands.options import SYNTAX_ERROR
@@ -28,6 +27,7 @@ from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.values import SetValue
 from shoal.node.resp.floats import format_float
 from shoal.node.resp.replies import CommandError, PairList, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 _AGGREGATES = {b"SUM": SUM, b"MIN": MIN, b"MAX": MAX, b"COUNT": COUNT}
 _MEMBERS_PER_ZADD = 64

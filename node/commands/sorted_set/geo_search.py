@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import partial
 from operator import itemgetter
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
@@ -27,6 +26,7 @@ from shoal.node.dataset.algorithms.geohash import Area, Place, place_of
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
 from shoal.node.dataset.types.sorted_sets import ScoreRange, SortedSet
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 _READ = KeyUse.RO | KeyUse.ACCESS
 _STORE = KeyUse.OW | KeyUse.UPDATE

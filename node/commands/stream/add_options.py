@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.spec import Arg, block, one_of, token
@@ -22,6 +21,7 @@ from shoal.node.dataset.types.stream_ids import (
 )
 from shoal.node.dataset.types.streams import Stream, Trim
 from shoal.node.resp.replies import CommandError
+from shoal.support.lazy_dataclasses import dataclass
 
 # --- the id of a new entry -----------------------------------------------------------------------------
 

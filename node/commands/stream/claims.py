@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
@@ -23,6 +22,7 @@ from shoal.node.dataset.types.stream_groups import Consumer, ConsumerGroup
 from shoal.node.dataset.types.stream_ids import ID_BYTES, format_id, parse_range_start, parse_strict_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 DEFAULT_AUTOCLAIM_COUNT = 100
 LOOKED_AT_PER_CLAIM = 10

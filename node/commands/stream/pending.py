@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from itertools import islice
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
@@ -15,6 +14,7 @@ from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import format_id, parse_range_end, parse_range_start, parse_strict_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @command(

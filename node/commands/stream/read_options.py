@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import field
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.types.stream_ids import MAX_ID, parse_strict_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import CommandError
+from shoal.support.lazy_dataclasses import dataclass
 
 NEW_ENTRIES = MAX_ID
 """Represents the id `>`."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.commands.registry import command
@@ -14,6 +13,7 @@ from shoal.node.commands.string.ranges import to_padded
 from shoal.node.dataset.algorithms.bits import get_bits, set_bits
 from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_integer, require_integer
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 BAD_TYPE = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 UINT64_MASK = (1 << 64) - 1

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from fractions import Fraction
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Call
 from shoal.node.commands.conditions import Condition
 from shoal.node.commands.generic.expiry import has_passed
@@ -24,6 +23,7 @@ from shoal.node.dataset.algorithms.numbers import (
     parse_long_double,
 )
 from shoal.node.resp.replies import CommandError, Decimal, Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 Number = int | Fraction | float
 """A float is always infinite."""

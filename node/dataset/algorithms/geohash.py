@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.implementation import IS_COMPILED
+from shoal.support.lazy_dataclasses import dataclass
 
 if IS_COMPILED and not TYPE_CHECKING:
     from shoal.node.dataset.native import geo_loops

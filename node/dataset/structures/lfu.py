@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from random import Random
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 NEW = 5
 """High enough that a new key has a chance to be accessed before it is evicted."""

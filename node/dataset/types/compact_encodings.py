@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from dataclasses import field
 from itertools import islice
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.dataset.structures import listpack
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
@@ -20,6 +19,7 @@ from shoal.node.dataset.types.sets import SetValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_append import NodeLimits
 from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
+from shoal.support.lazy_dataclasses import dataclass
 
 EMBEDDED_STRING_MAX_BYTES = 44
 """Longest string Redis stores in one piece with its object header."""

@@ -12,12 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from sys import getsizeof
 from typing import NamedTuple
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.structures import long_calls
 from shoal.node.dataset.structures.allocation import allocated
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.score_index import ScoreIndex
 from shoal.node.dataset.structures.table import Table
+from shoal.support.lazy_dataclasses import dataclass
 
 _EMPTY_BYTES = 640
 """The object, and the lists and arrays of its order."""

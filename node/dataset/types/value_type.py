@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
+from shoal.support.lazy_dataclasses import dataclass
 
 V = TypeVar("V")
 

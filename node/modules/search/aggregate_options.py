@@ -15,7 +15,6 @@ from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.pipeline import HIDDEN, Apply, Filter, Reveal, Stage
 from shoal.node.modules.search.aggregation.reducers import parse_reducer
 from shoal.node.modules.search.aggregation.sorting import DEFAULT_SORTED_ROWS, Arrange
-from shoal.node.modules.search.definition import NUMERIC, Definition
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
@@ -24,6 +23,7 @@ from shoal.node.modules.search.options import (
     read_aliased,
     read_limit,
 )
+from shoal.node.modules.search.schema.definition import NUMERIC, Definition
 from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.words import Words, bad_arguments, shown
 from shoal.plugin import Budget, CommandError

@@ -22,14 +22,14 @@ from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
 from shoal.node.modules.search.aggregation.pipeline import Stage, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
-from shoal.node.modules.search.catalog import Catalog, entry_to_query, is_spread
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.index.parts import Ids
-from shoal.node.modules.search.loading import EVERYTHING, Loader
 from shoal.node.modules.search.matching import QueryRequest, find_matches
-from shoal.node.modules.search.reading import Reader
-from shoal.node.modules.search.row_limits import limit_aggregation
+from shoal.node.modules.search.rows.loading import EVERYTHING, Loader
+from shoal.node.modules.search.rows.reading import Reader
+from shoal.node.modules.search.rows.row_limits import limit_aggregation
+from shoal.node.modules.search.schema.catalog import Catalog, entry_to_query, is_spread
 from shoal.node.modules.search.showing.expanding import check_expandable
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown

@@ -6,16 +6,16 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.catalog import Catalog, check_built, is_spread, named_entry
 from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
 from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
-from shoal.node.modules.search.definition import TAG
 from shoal.node.modules.search.hybrid.running import Hybrid, answer_hybrid
 from shoal.node.modules.search.info import info_part, merge_info
-from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.pausing import with_pauses
 from shoal.node.modules.search.profiling import ProfiledAggregation, answer_profiled, profile_at_once
 from shoal.node.modules.search.query.explain import Explainer
+from shoal.node.modules.search.rows.paging import Pager
+from shoal.node.modules.search.schema.catalog import Catalog, check_built, is_spread, named_entry
+from shoal.node.modules.search.schema.definition import TAG
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.spelling.checking import ft_spellcheck
 from shoal.node.modules.search.visibility import Visibility

@@ -27,7 +27,7 @@ _PACKAGE = "shoal.node.modules.search"
 VERSION = 21005
 
 describe_plug_in(_PACKAGE, name="search", version=VERSION)
-lazy_type("ft_index0", f"{_PACKAGE}.catalog")
+lazy_type("ft_index0", f"{_PACKAGE}.schema.catalog")
 lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
 lazy_type("trietype0", f"{_PACKAGE}.suggesting.suggestions")
 lazy_type("scdtype00", f"{_PACKAGE}.spelling.dictionaries")
@@ -39,10 +39,10 @@ timer(every_ms=250, for_types=["ft_index0", "shoal-ftv"])(
     lazy(f"{_PACKAGE}.cluster.spreading", "compare_with_shards")
 )
 timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.cluster.synonyms", "compare_with_shards"))
-timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.catalog", "extend_graphs"))
-timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.paging", "drop_idle_cursors"))
-timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.dropping", "go_on"))
-timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.temporary", "drop_unused"))
+timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.schema.catalog", "extend_graphs"))
+timer(every_ms=5000, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.rows.paging", "drop_idle_cursors"))
+timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.schema.dropping", "go_on"))
+timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.schema.temporary", "drop_unused"))
 info_sections("search")(lazy(f"{_PACKAGE}.node_info", "sections"))
 
 UNLIMITED, _MOST = -1, (1 << 63) - 1
@@ -146,7 +146,7 @@ _declare("FT.AGGREGATE", -2, _READ, "commands.ft_aggregate", _BY_MATCHES,
          "Groups, transforms and sorts the documents that match a query.")
 _declare("FT.HYBRID", -2, _READ, "hybrid.running.ft_hybrid", "That of its text query and its vector search.",
          "Fuses the best matches of a text query and a vector search.")
-_declare("FT.CURSOR", -4, _READ, "paging.ft_cursor", "O(N) for N rows.",
+_declare("FT.CURSOR", -4, _READ, "rows.paging.ft_cursor", "O(N) for N rows.",
          "Reads further rows of an aggregation, or discards them.")
 _declare("FT.PROFILE", -5, _READ, "profiling.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")
 _declare("FT.EXPLAIN", -3, _READ, "commands.ft_explain", _CONSTANT, "Returns the tree of a query.")
@@ -201,7 +201,7 @@ _declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N def
          "Returns the commands that create all indexes and aliases.")
 _declare("FT._DATABASES", 1, _READ, "commands.ft_databases", "O(N) for N databases.",
          "Returns this node's databases that have indexes or dictionaries of their own.")
-_declare("FT._SEPARATE", 1, _WRITE, "defining.ft_separate", _CONSTANT,
+_declare("FT._SEPARATE", 1, _WRITE, "schema.defining.ft_separate", _CONSTANT,
          "Lets a database above 0 have indexes and dictionaries of its own.")
 _declare("FT._RESTORE", -4, _GROW, "cluster.spreading.ft_restore",
          "O(1). Existing keys are indexed in the background.", "Creates an index, or replaces it.")
@@ -222,13 +222,13 @@ _declare("FT._ALIASDELIFX", 2, _WRITE, "cluster.spreading.ft_aliasdel_if_present
 _declare("FT._SHARD", -6, _READ, "commands.ft_shard", _BY_MATCHES, "Runs a shard's part of a query.", "psync")
 _declare("FT._DELETEDOCS", 5, _WRITE, "cluster.spreading.ft_deletedocs", "O(N) for N documents.",
          "Deletes a shard's documents of an index.", "psync")
-_declare("FT._DOOMED", 1, _READ, "dropping.ft_doomed", _CONSTANT,
+_declare("FT._DOOMED", 1, _READ, "schema.dropping.ft_doomed", _CONSTANT,
          "Returns the number of documents that are still to be deleted.", "psync")
-_declare("FT._DROPSTEP", 1, _WRITE, "dropping.ft_dropstep", _CONSTANT,
+_declare("FT._DROPSTEP", 1, _WRITE, "schema.dropping.ft_dropstep", _CONSTANT,
          "Deletes some documents of a dropped index.", "psync")
-_declare("FT._UNUSED", 1, _READ, "temporary.ft_unused", "O(N) for N indexes.",
+_declare("FT._UNUSED", 1, _READ, "schema.temporary.ft_unused", "O(N) for N indexes.",
          "Returns the temporary indexes whose time is up on this node.", "psync")
-_declare("FT._EXPIRE", -3, _WRITE, "temporary.ft_expire", "O(N) for N documents.",
+_declare("FT._EXPIRE", -3, _WRITE, "schema.temporary.ft_expire", "O(N) for N documents.",
          "Drops temporary indexes, and starts to delete their documents.", "psync")
 _declare("FT._SYNC", -2, _WRITE, "cluster.spreading.ft_sync", "O(N) for N definitions.",
          "Applies the definitions that are newer than this node's.", "psync")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol, TypeAlias
 
 from shoal.node.modules.json import api as json
-from shoal.node.modules.search.definition import GEOSHAPE, NUMERIC, Definition, Field
+from shoal.node.modules.search.schema.definition import GEOSHAPE, NUMERIC, Definition, Field
 from shoal.node.modules.search.words import exact, shown, to_number
 from shoal.plugin import CommandError, Database, HashValue
 

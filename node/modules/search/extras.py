@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from shoal.node.modules.search.definition import Definition, Field
+from shoal.node.modules.search.schema.definition import Definition, Field
 from shoal.plugin import CommandError
 
 CHINESE = b"chinese"

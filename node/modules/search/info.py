@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from typing import Any, TypeAlias
 
 from shoal.node.modules.search.aggregation.cursors import MAX_CURSORS
-from shoal.node.modules.search.catalog import Catalog, Entry
-from shoal.node.modules.search.definition import GEOSHAPE, INDEX_OPTIONS, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.index.numbers import NumericIndex
 from shoal.node.modules.search.index.places import PlaceIndex
 from shoal.node.modules.search.options import MAX_DIALECT
+from shoal.node.modules.search.schema.catalog import Catalog, Entry
+from shoal.node.modules.search.schema.definition import GEOSHAPE, INDEX_OPTIONS, TAG, TEXT, Definition, Field
 from shoal.plugin import Call, Reply
 
 Part: TypeAlias = list[Any]

@@ -8,21 +8,21 @@ from functools import partial
 
 import numpy as np
 
-from shoal.node.modules.search.catalog import check_built, entry_to_query
 from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
-from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.index.chinese import is_segmented
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.options import Options
-from shoal.node.modules.search.payloads import hamming_scores
 from shoal.node.modules.search.query import steps
 from shoal.node.modules.search.query.nodes import And, Node, Similar
 from shoal.node.modules.search.query.parser import ChineseParser, parse_query
 from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.scoring import Hamming, Scorer, Scores
+from shoal.node.modules.search.rows.payloads import hamming_scores
+from shoal.node.modules.search.schema.catalog import check_built, entry_to_query
+from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Budget, Call, CommandError

@@ -12,8 +12,8 @@ from shoal.node.modules.search import declarations
 from shoal.plugin import Call
 
 if TYPE_CHECKING:
-    from shoal.node.modules.search.catalog import Catalog
-    from shoal.node.modules.search.definition import Field
+    from shoal.node.modules.search.schema.catalog import Catalog
+    from shoal.node.modules.search.schema.definition import Field
 
 _TRAITS = "Flat", "HNSW", "Sortable", "NoIndex", "CaseSensitive"
 _SETTINGS = {

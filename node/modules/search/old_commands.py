@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from shoal.node.modules.search import special_fields
 from shoal.node.modules.search.aggregation.expressions import parse_expression
-from shoal.node.modules.search.catalog import Catalog, Entry, check_built, named_entry
 from shoal.node.modules.search.cluster.spreading import ft_dropindex
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY, MAX_TIMEOUT
-from shoal.node.modules.search.definition import LANGUAGES, NUMERIC, Definition
 from shoal.node.modules.search.documents import read_document
-from shoal.node.modules.search.dropping import delete_document
+from shoal.node.modules.search.schema import special_fields
+from shoal.node.modules.search.schema.catalog import Catalog, Entry, check_built, named_entry
+from shoal.node.modules.search.schema.definition import LANGUAGES, NUMERIC, Definition
+from shoal.node.modules.search.schema.dropping import delete_document
 from shoal.node.modules.search.words import MISSING, Words, shown, to_number
 from shoal.plugin import OK, Budget, Call, CommandError, HashValue, Reply, Status, new_hash
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from shoal.node.modules.search.definition import LANGUAGES
 from shoal.node.modules.search.extras import require_library
 from shoal.node.modules.search.query.scoring import SCORERS, Bm25, Scorer
+from shoal.node.modules.search.schema.definition import LANGUAGES
 from shoal.node.modules.search.words import Words, shown, to_whole, unsupported
 from shoal.plugin import CommandError
 

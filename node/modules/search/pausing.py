@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from shoal.node.modules.search.catalog import Catalog, entry_to_query
 from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.query.progress import UnfinishedError
+from shoal.node.modules.search.schema.catalog import Catalog, entry_to_query
 from shoal.node.modules.search.searching import Search
 from shoal.plugin import Call, CommandError, Reply, Steps
 

@@ -16,8 +16,8 @@ from shoal.node.modules.search.cluster.parts import answer_in_steps, former_part
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import Matches, QueryRequest
-from shoal.node.modules.search.paging import Pager
 from shoal.node.modules.search.query.measuring import MeasuringPlanner, Meter
+from shoal.node.modules.search.rows.paging import Pager
 from shoal.node.modules.search.searching import Part, Search
 from shoal.node.modules.search.words import Words
 from shoal.plugin import Answers, Call, CommandError, Reply

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 
 from shoal.node.modules.parse_cache import ParseCache
 from shoal.node.modules.search.index.places import METERS
-from shoal.node.modules.search.layout import Layout
 from shoal.node.modules.search.options import (
     COMMON_READERS,
     COMMON_SWITCHES,
@@ -17,6 +16,7 @@ from shoal.node.modules.search.options import (
 )
 from shoal.node.modules.search.query.nodes import Node, Range
 from shoal.node.modules.search.query.parser import circle
+from shoal.node.modules.search.rows.layout import Layout
 from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.showing.styles import Styles
 from shoal.node.modules.search.words import Words, shown, to_count, to_number

@@ -9,17 +9,17 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from shoal.node.modules.parse_cache import MAX_BYTES
-from shoal.node.modules.search.catalog import is_spread
 from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
-from shoal.node.modules.search.definition import NUMERIC
 from shoal.node.modules.search.documents import JsonDocument, read_document, stored_document
 from shoal.node.modules.search.index.parts import Ids, Mask
 from shoal.node.modules.search.index.search_index import SearchIndex
-from shoal.node.modules.search.layout import KEY_NAME, Layout
 from shoal.node.modules.search.matching import Matches, QueryRequest, find_matches
 from shoal.node.modules.search.query.progress import FIRST_BATCH
-from shoal.node.modules.search.ranking import Heats, first_by_number, first_by_value, ranks_of
-from shoal.node.modules.search.row_limits import search_limit
+from shoal.node.modules.search.rows.layout import KEY_NAME, Layout
+from shoal.node.modules.search.rows.ranking import Heats, first_by_number, first_by_value, ranks_of
+from shoal.node.modules.search.rows.row_limits import search_limit
+from shoal.node.modules.search.schema.catalog import is_spread
+from shoal.node.modules.search.schema.definition import NUMERIC
 from shoal.node.modules.search.search_options import options_of
 from shoal.node.modules.search.showing.expanding import check_expandable, expanded
 from shoal.node.modules.search.showing.explaining import as_statuses, explanations

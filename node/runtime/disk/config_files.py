@@ -6,7 +6,7 @@ import glob
 import sys
 from pathlib import Path
 
-from shoal.text_files import read_text, text_of
+from shoal.support.text_files import read_text, text_of
 
 
 class RealFiles:

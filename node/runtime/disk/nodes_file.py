@@ -11,7 +11,7 @@ from pathlib import Path
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.disk.disk import Disk
-from shoal.text_files import NotText, text_of
+from shoal.support.text_files import NotText, text_of
 
 RESERVE_BYTES = 64 * 1024
 """The minimum size of the reserve file. In a large cluster, it is twice the size of nodes.conf."""

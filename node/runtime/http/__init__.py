@@ -1,4 +1,4 @@
-"""HTTP on `metrics-port`. `shoal.http_server` speaks the protocol, and `routes.py` lists the pages.
+"""HTTP on `metrics-port`. `shoal.support.http_server` speaks the protocol, and `routes.py` lists the pages.
 
 A node imports this package only if the port is set.
 """

@@ -7,10 +7,10 @@ import time
 
 import trio
 
-from shoal.http_server import Response
 from shoal.node.server.metrics.collectors import COLLECTORS
 from shoal.node.server.metrics.exposition import CONTENT_TYPE, encode
 from shoal.node.server.server import Server
+from shoal.support.http_server import Response
 
 MAX_CPU_SHARE = 0.05
 MAX_PAUSE_SECONDS = 1.0

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
-from shoal.http_server import HttpServer, Page, Response
 from shoal.node.runtime.http.metrics_page import MetricsPage
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.metrics.readiness import why_not_primary, why_not_ready
 from shoal.node.server.server import Server
+from shoal.support.http_server import HttpServer, Page, Response
 
 
 def build_http_server(server: Server, log: Log) -> HttpServer:

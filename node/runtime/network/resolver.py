@@ -10,7 +10,7 @@ from typing import Any
 
 import trio
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True)

@@ -9,11 +9,11 @@ from contextlib import suppress
 from dataclasses import field
 from pathlib import Path
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.runtime.network.listener import listen_tcp, listen_unix
 from shoal.node.runtime.network.shared_port.request import unshared_port
 from shoal.node.server.cluster.settings import bus_port_of
 from shoal.node.server.config.config import Config
+from shoal.support.lazy_dataclasses import dataclass
 
 HIGHEST_PORT = 65535
 _UNSUPPORTED_PROTOCOL = {

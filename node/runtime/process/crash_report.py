@@ -20,7 +20,7 @@ from types import FrameType
 from shoal import __version__
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.clients.client_list import describe
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.server import Server
 
 START = "=== REDIS BUG REPORT START: Cut & paste starting from here ==="

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.registry import COMMANDS, plug_in_name
 from shoal.node.commands.spec import CommandSpec
+from shoal.support.lazy_dataclasses import dataclass
 
 ACL_CATEGORIES = (
     "keyspace",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import field
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp import hidden_characters
 from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import RuleError, UnknownCommand, has_spaces
@@ -17,6 +16,7 @@ from shoal.node.server.acl.users import (
     default_user,
     join_selectors,
 )
+from shoal.support.lazy_dataclasses import dataclass
 
 _KEPT = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from itertools import islice
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.acl.permissions import Reason
+from shoal.support.lazy_dataclasses import dataclass
 
 MERGE_WITHIN_MS = 60_000
 MERGE_CANDIDATES = 10

@@ -6,9 +6,9 @@ import hmac
 from collections.abc import Sequence
 from hashlib import sha256
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.acl.catalog import Catalog
 from shoal.node.server.acl.selectors import RuleError, Selector, split_selector
+from shoal.support.lazy_dataclasses import dataclass
 
 DEFAULT = b"default"
 _NO_SUCH_PASSWORD = "The password you are trying to remove from the user does not exist"

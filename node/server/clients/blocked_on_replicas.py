@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.support.lazy_dataclasses import dataclass
 
 NO_LOCAL_AOF = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import CommandError
@@ -14,6 +13,7 @@ from shoal.node.server.acl.users import User
 from shoal.node.server.clients.client_memory import client_bytes, queued_bytes
 from shoal.node.server.state.client_state import Kind, Subscriptions, Tracker
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 TYPES = (b"normal", b"master", b"primary", b"replica", b"slave", b"pubsub")
 SYNTAX_ERROR = "ERR syntax error"

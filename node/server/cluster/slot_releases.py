@@ -6,11 +6,11 @@ See `cluster/slot_owners/releases.py`.
 from __future__ import annotations
 
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True)

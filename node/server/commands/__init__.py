@@ -2,8 +2,8 @@
 
 Each module is named after its command or command group. Start with `connection.py`. Large groups are split:
 
-- CLUSTER: `cluster.py` (queries), `cluster_members.py`, `cluster_slots.py`, `slot_keys.py`.
-- INFO: `info.py`, `info_sections.py`, `info_constants.py`, `plug_in_info.py`.
+- `cluster_mode/`: CLUSTER, and the commands between nodes.
+- `monitoring/`: INFO, MEMORY and the logs.
 - CLIENT: `client.py`, `tracking.py`. ACL: `acl.py`, `acl_log.py`. COMMAND: `command.py`, `command_docs.py`.
 
 A handler parses its arguments, calls a part of the server and builds the reply. This is the top layer of

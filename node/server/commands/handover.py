@@ -14,9 +14,9 @@ from shoal.cluster.effects import Level
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.server import Server
 from shoal.node.server.writes.replica import Replica
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import field
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, RunsOn, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -15,6 +14,7 @@ from shoal.node.server.commands.client import COMMON
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Tracker
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 _OFF_FIRST = "before disabling tracking for this client, and then re-enabling it with a different mode."
 

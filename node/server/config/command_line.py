@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from shoal import __version__
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.config_file import (
     NO_SENTINEL,
@@ -24,6 +23,7 @@ from shoal.node.server.config.config_file import (
 )
 from shoal.node.server.config.directive_types import DirectiveError, in_quotes
 from shoal.node.server.config.versions import REDIS_VERSION
+from shoal.support.lazy_dataclasses import dataclass
 
 USAGE = """\
 Usage: shoal-server [/path/to/redis.conf] [--directive value ...] [-]

@@ -11,13 +11,13 @@ import re
 from collections.abc import Callable
 
 from shoal import __version__
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp import hidden_characters
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 from shoal.node.server.acl.lines import AclError, read_user_line
 from shoal.node.server.config.config import DIRECTIVES, ChangeError, Config, Renaming
 from shoal.node.server.config.directive_types import WRONG_COUNT, DirectiveError
 from shoal.node.server.config.loadmodule import REDIS_8_PREFIXES, module_options
+from shoal.support.lazy_dataclasses import dataclass
 
 LOAD_COMMANDS = "load-commands"
 """Names a plug-in. Like `include` and `user`, it is a line of the file that CONFIG does not know."""

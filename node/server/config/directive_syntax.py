@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.algorithms.numbers import parse_float, parse_integer
 from shoal.node.resp.floats import format_float
 from shoal.node.server.config.directive_types import (
@@ -15,6 +14,7 @@ from shoal.node.server.config.directive_types import (
     in_units,
     memory_size,
 )
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_BIND_ADDRESSES = 16
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.call import Preparation, Steps
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
@@ -16,6 +15,7 @@ from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 SLICE_NS = 2_000_000
 MAX_STEPS_PER_SLICE = 64

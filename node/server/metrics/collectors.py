@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
 from shoal import __version__
-from shoal.node.server.commands.cluster import cluster_info_text
-from shoal.node.server.commands.info_sections import average_ttl_ms, info_text
+from shoal.node.server.commands.cluster_mode.cluster import cluster_info_text
+from shoal.node.server.commands.monitoring.info_sections import average_ttl_ms, info_text
 from shoal.node.server.metrics import names
 from shoal.node.server.metrics.exposition import Metric
 from shoal.node.server.metrics.readiness import why_not_ready

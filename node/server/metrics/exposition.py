@@ -8,7 +8,7 @@ from dataclasses import field
 from functools import lru_cache
 from typing import Literal, Self
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from random import Random
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.database import Database
 from shoal.node.server.monitoring.sampling import THINNING, Sampler, keep_heaviest
 from shoal.node.server.state.context import ServerContext
+from shoal.support.lazy_dataclasses import dataclass
 
 MAX_KEY_BYTES = 1024
 """Longer names are cut, to bound the memory."""

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import field
 from itertools import accumulate
 
-from shoal.lazy_dataclasses import dataclass
+from shoal.support.lazy_dataclasses import dataclass
 
 SAMPLES_KEPT = 160
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.config.config import Config
 from shoal.node.server.monitoring.redaction import redacted
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

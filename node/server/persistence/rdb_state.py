@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
 from shoal.node.resp.replies import Status
 from shoal.node.server.state.context import ServerContext
+from shoal.support.lazy_dataclasses import dataclass
 
 SAVE_STARTED = Status(b"Background saving started")
 SAVE_SCHEDULED = Status(b"Background saving scheduled")

@@ -3,7 +3,7 @@
 How it arises: slots move between the moments at which the shards run it, or the entry's view is outdated.
 Why it matters: one request for each shard would miss a slot, or count or flush it twice.
 The rule: each slot is in one request. A reply says which of its slots it covers, and the others are in the
-next round. `commands/plain_slots.py` is the primary's side.
+next round. `commands/cluster_mode/plain_slots.py` is the primary's side.
 Why it ends: a request that would cover no slot is handed back, so each reply covers one or is an error.
 """
 

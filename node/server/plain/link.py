@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple, Protocol, cast
 
 from shoal.cluster.state.view import Node
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
@@ -23,6 +22,7 @@ from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
 from shoal.node.server.state.link_proof import DIFFERENT, UNPROVED
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 _FENCE = encode_command((FENCE,))
 _ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
@@ -15,6 +14,7 @@ from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.merges import Merge
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ _LACKS_PARTS = b"-ERR unknown command 'PLAIN-PART'"
 
 
 def part_of(argv: Sequence[bytes]) -> bytes:
-    """See `commands/plain_part.py`."""
+    """See `commands/cluster_mode/plain_part.py`."""
     return encode_command([b"PLAIN-PART", *argv])
 
 

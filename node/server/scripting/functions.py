@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from dataclasses import field
 
 from shoal.cluster.effects import Level
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.interpreter import RegisteredFunction
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
@@ -19,6 +18,7 @@ from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
 from shoal.node.server.scripting.runnable import Runnable
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.state.context import ServerContext
+from shoal.support.lazy_dataclasses import dataclass
 
 NAME_OF_LIBRARIES = b"@user_function"
 

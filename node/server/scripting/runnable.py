@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.scripting.interpreter import Interpreter, Script
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

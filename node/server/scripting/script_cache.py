@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.server.scripting.runnable import Runnable
+from shoal.support.lazy_dataclasses import dataclass
 
 KEPT_FROM_EVAL = 500
 

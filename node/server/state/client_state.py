@@ -11,9 +11,9 @@ from dataclasses import field
 from enum import Enum
 from typing import Protocol
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 INVALIDATION_CHANNEL = b"__redis__:invalidate"
 """The channel on which a RESP2 client receives invalidations that are redirected to it."""

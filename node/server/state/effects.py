@@ -11,9 +11,9 @@ from typing import TypeAlias
 from shoal.cluster.effects import Effect
 from shoal.cluster.events import PublishToCluster
 from shoal.cluster.state.view import Node
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.server.state.session import Session
+from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import field
 
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.state.command_entry import CommandEntry
+from shoal.support.lazy_dataclasses import dataclass
 
 EXEC_ARITY = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"
 OPERANDS = {b"IFEQ": 2, b"IFNE": 2, b"NX": 1, b"XX": 1}

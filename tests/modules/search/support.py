@@ -10,7 +10,7 @@ import hiredis
 
 from shoal.node import builtin_commands
 from shoal.node.dataset.dataset_check import check_dataset
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.type_kit.nodes import START_MS, Node

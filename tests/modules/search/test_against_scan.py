@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import ranking
 from shoal.node.modules.search.index import numbers, postings
 from shoal.node.modules.search.query import steps
+from shoal.node.modules.search.rows import ranking
 from tests.modules.search.generated import create_command, make_document, make_query, write_commands
 from tests.modules.search.support import Searcher, blob
 

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import aggregating, paging, reading, row_replies
+from shoal.node.modules.search import aggregating
 from shoal.node.modules.search.aggregation import (
     batches,
     cursors,
@@ -19,7 +19,8 @@ from shoal.node.modules.search.aggregation import (
     reducers,
     sorting,
 )
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.rows import paging, reading, row_replies
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.jobs import stepping
 from tests.unit.garbage import cyclic_garbage

@@ -5,9 +5,9 @@ from __future__ import annotations
 import hiredis
 import pytest
 
-from shoal.node.modules.search import dropping
-from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.index import freeing
+from shoal.node.modules.search.schema import dropping
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of
 from tests.modules.search.support import Searcher

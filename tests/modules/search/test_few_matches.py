@@ -9,10 +9,10 @@ from random import Random
 import numpy as np
 import pytest
 
-from shoal.node.modules.search import ranking
 from shoal.node.modules.search.index.loops import match_loops
 from shoal.node.modules.search.index.matrix import ID_BITS, Matrix
 from shoal.node.modules.search.query import steps
+from shoal.node.modules.search.rows import ranking
 from shoal.node.modules.search.showing import highlighting
 from tests.modules.search.support import Searcher
 

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from shoal.node.modules.search.aggregation import cursors
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from tests.embedded.projects import run_pytest
 from tests.embedded.test_documented_examples import extract

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from shoal.node.modules.search import pausing, search_options, searching
-from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.query import combining, patterns, progress
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from tests.modules.search.support import Searcher
 

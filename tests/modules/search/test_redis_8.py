@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.create_arguments import parse_definition
+from shoal.node.modules.search.schema.catalog import Catalog
+from shoal.node.modules.search.schema.create_arguments import parse_definition
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_primitives import encode_string

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.modules.search.catalog import Catalog
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.persistence.module_encoding import encode_id
 from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of

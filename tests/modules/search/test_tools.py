@@ -149,7 +149,7 @@ def test_info_and_config_import_no_indexing_code():
         from shoal.type_kit.nodes import Node
         node = Node(1)
         assert b"search_number_of_indexes:0" in node("INFO", "everything") and node("FT.CONFIG", "GET", "*")
-        assert not {"numpy", "shoal.node.modules.search.catalog"} & sys.modules.keys()
+        assert not {"numpy", "shoal.node.modules.search.schema.catalog"} & sys.modules.keys()
     """
     subprocess.run([sys.executable, "-c", program], check=True)
 

@@ -11,8 +11,8 @@ from shoal.plugin import KeyIndex
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies
+from tests.sim.durable.test_durable import durable_cluster
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.test_durable import durable_cluster
 
 RULE = [
     ("TS.CREATE", "raw"),

@@ -7,7 +7,7 @@ from itertools import chain, repeat
 from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
-from shoal.node.server.commands.cluster import cluster_info_text
+from shoal.node.server.commands.cluster_mode.cluster import cluster_info_text
 from tests.sim.nodes.node import Node
 
 Append = tuple[bytes, bytes]

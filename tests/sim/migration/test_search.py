@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hiredis import ReplyError
 
-from shoal.node.modules.search import dropping
+from shoal.node.modules.search.schema import dropping
 from shoal.node.replication import psync_client
 from shoal.node.server.jobs import index_filling, stepping
 from tests.sim.migration.test_databases import HOME, MOVING, DatabaseMove

@@ -13,6 +13,15 @@ from shoal.node.server.metrics.readiness import why_not_ready
 from shoal.node.server.reasons.reason import Stops
 from shoal.node.server.reasons.reporting import current
 from shoal.node.server.reasons.table import REASONS
+from tests.sim.durable.test_durable import KEY, cut_replication, send
+from tests.sim.failover.test_resignation import (
+    ENDLESS,
+    break_nodes_conf,
+    fill_disks,
+    logged,
+    run_script,
+    start,
+)
 from tests.sim.layout_runs import test_old_volumes as old_volumes
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_returning import without_successor
@@ -21,8 +30,6 @@ from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.reasons.asking import why
 from tests.sim.reasons.test_rollouts import filled, replicas
-from tests.sim.test_durable import KEY, cut_replication, send
-from tests.sim.test_resignation import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
 
 SCENARIOS = []
 

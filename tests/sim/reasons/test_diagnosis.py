@@ -9,6 +9,8 @@ from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.reasons import reporting
 from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
+from tests.sim.durable.test_durable import KEY
+from tests.sim.failover.test_resignation import logged, start
 from tests.sim.layout_runs.test_returning import without_successor
 from tests.sim.layout_runs.test_upkeep import three_shards
 from tests.sim.nodes.cluster import tag_of
@@ -16,8 +18,6 @@ from tests.sim.nodes.tool import run_tool
 from tests.sim.reasons.asking import why
 from tests.sim.reasons.test_handovers import restart_cut_off, sharing
 from tests.sim.reasons.test_rollouts import filled, replicas
-from tests.sim.test_durable import KEY
-from tests.sim.test_resignation import logged, start
 
 GIVE_UP = "--fix-with-unreachable-primaries"
 

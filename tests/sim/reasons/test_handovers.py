@@ -2,10 +2,10 @@
 
 import pytest
 
+from tests.sim.durable.test_durable import KEY, cut_replication
+from tests.sim.failover.test_resignation import assert_nothing_happens, logged, primaries, start
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import PORT
-from tests.sim.test_durable import KEY, cut_replication
-from tests.sim.test_resignation import assert_nothing_happens, logged, primaries, start
 
 
 def restart_cut_off(cluster, primary, meanwhile=lambda: None):

@@ -11,14 +11,14 @@ import pytest
 from shoal.cluster.settings import Layout
 from shoal.cluster.voters.keepers import is_in_force
 from tests.processes.fleet import SECRET
+from tests.sim.failover.test_kept_copies import kept_key_counts, restart_empty_and_serve, stop, wait_for_sync
+from tests.sim.failover.test_shard_data import FILES, fill, lose_data_files, restarts_with_its_shards_data
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import File
 from tests.sim.released import FOLDER, MODES, READS
 from tests.sim.scheduler import Scheduler
-from tests.sim.test_kept_copies import kept_key_counts, restart_empty_and_serve, stop, wait_for_sync
-from tests.sim.test_shard_data import FILES, fill, lose_data_files, restarts_with_its_shards_data
 
 DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa")]
 DURABLE = [f"{commit}-{mode}" for commit in ("569ee32", "254432aa") for mode in ("durable", "durable-killed")]

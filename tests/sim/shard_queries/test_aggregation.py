@@ -7,16 +7,16 @@ from array import array
 import pytest
 
 from shoal.node.modules.search import aggregating, commands, searching
-from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import parts
 from shoal.node.modules.search.cluster.queries import version_words
 from shoal.node.modules.search.query import progress
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.jobs.stepping import Stepping
 from tests.modules.search.test_aggregation import use_small_steps
+from tests.sim.durable.test_durable import cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.shard_queries.test_queries import open_slot
 from tests.sim.shard_queries.test_search import COUNT, CREATE, documents, filled
-from tests.sim.test_durable import cut_replication, durable_cluster, send
 from tests.unit.server.client import World
 
 SIZE = 200

@@ -9,9 +9,9 @@ from hiredis import ReplyError
 
 from shoal import plugin
 from shoal.node.server.cluster.shard_queries import scope
+from tests.sim.durable.test_durable import cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
-from tests.sim.test_durable import cut_replication, durable_cluster, send
 
 pytestmark = pytest.mark.smoke
 

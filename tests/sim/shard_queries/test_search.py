@@ -9,10 +9,10 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.node.modules.search import dropping
-from shoal.node.modules.search.catalog import Catalog
 from shoal.node.modules.search.cluster import versions
 from shoal.node.modules.search.query import patterns, progress
+from shoal.node.modules.search.schema import dropping
+from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.jobs import index_filling
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT

@@ -13,9 +13,9 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.node.server.cluster.shard_queries.scope import Scope
+from tests.sim.durable.test_durable import wait_for_members
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
-from tests.sim.test_durable import wait_for_members
 from tests.sizes import SEARCH_SEEDS
 
 SLOTS = (0, 1, 2, 6000, 6001, 12000)

@@ -10,14 +10,14 @@ from random import Random
 import pytest
 import trio
 
-from shoal import http_server
-from shoal.http_server import MAX_REQUEST_BYTES, HttpServer, Response
 from shoal.node.runtime.http import metrics_page
 from shoal.node.runtime.http.routes import build_http_server
 from shoal.node.runtime.process.file_limit import MAX_HTTP_CONNECTIONS
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.clients import client_limits
 from shoal.node.server.metrics.exposition import Metric
+from shoal.support import http_server
+from shoal.support.http_server import MAX_REQUEST_BYTES, HttpServer, Response
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import HOST
 from tests.unit.server.client import World

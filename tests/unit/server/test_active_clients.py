@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.clients.client_memory import client_bytes
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from tests.unit.server.client import World, fields
 
 COMMANDS = """

@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from shoal.node.modules.search.catalog import Catalog, Entry, is_spread
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
 from shoal.node.modules.search.options import Options
+from shoal.node.modules.search.schema.catalog import Catalog, Entry, is_spread
 from shoal.node.modules.search.words import Words, shown
 from shoal.plugin import Answers, Call, CommandError, Reply, ShardQuery
 

@@ -17,7 +17,7 @@ from shoal.node.modules.search.aggregation.batches import (
 )
 from shoal.node.modules.search.aggregation.pipeline import HIDDEN
 from shoal.node.modules.search.aggregation.values import Shown, Value, shown_as
-from shoal.node.modules.search.loading import EVERYTHING
+from shoal.node.modules.search.rows.loading import EVERYTHING
 
 
 class Answer(NamedTuple):

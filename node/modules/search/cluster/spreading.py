@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
-from shoal.node.modules.search import defining, dropping, special_fields
-from shoal.node.modules.search.catalog import Catalog, Entry, check_shared, is_spread
 from shoal.node.modules.search.cluster.queries import check_caught_up, check_version, version_words
 from shoal.node.modules.search.cluster.versions import (
     ALIAS,
@@ -36,7 +34,9 @@ from shoal.node.modules.search.cluster.versions import (
     stamps_of,
     to_words,
 )
-from shoal.node.modules.search.create_arguments import parse_definition
+from shoal.node.modules.search.schema import defining, dropping, special_fields
+from shoal.node.modules.search.schema.catalog import Catalog, Entry, check_shared, is_spread
+from shoal.node.modules.search.schema.create_arguments import parse_definition
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQuery
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from shoal.node.modules.search.catalog import Catalog, Entry, is_spread, named_entry
 from shoal.node.modules.search.cluster.spreading import (
     COMPARE_EVERY_MS,
     COMPARE_MS_PER_SHARD,
@@ -21,6 +20,7 @@ from shoal.node.modules.search.cluster.spreading import (
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
 from shoal.node.modules.search.index.synonyms import update_command
 from shoal.node.modules.search.index.tokens import lowered
+from shoal.node.modules.search.schema.catalog import Catalog, Entry, is_spread, named_entry
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply
 

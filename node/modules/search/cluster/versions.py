@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple, Self
 
-from shoal.node.modules.search.catalog import Catalog
-from shoal.node.modules.search.create_arguments import parse_definition
-from shoal.node.modules.search.defining import create_index, extend_index
-from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.schema.catalog import Catalog
+from shoal.node.modules.search.schema.create_arguments import parse_definition
+from shoal.node.modules.search.schema.defining import create_index, extend_index
+from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.words import Words, digest
 from shoal.plugin import Call, CommandError, Item, Items, Loading, ModuleData, data_type
 

@@ -12,9 +12,9 @@ from shoal.node.modules.search.aggregate_options import (
     AggregateOptions,
 )
 from shoal.node.modules.search.aggregation.sorting import DEFAULT_SORTED_ROWS, Arrange
-from shoal.node.modules.search.definition import Definition
 from shoal.node.modules.search.hybrid.fusion import COMBINE, SEARCH, VSIM, Fusion
 from shoal.node.modules.search.options import COMMON_READERS, COMMON_SWITCHES, Readers
+from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.words import Words, shown, to_count, to_number, unsupported
 from shoal.plugin import CommandError
 

@@ -8,7 +8,7 @@ import numpy as np
 
 from shoal.node.modules.search.aggregation.batches import CALL_UNITS, Batch, Stream
 from shoal.node.modules.search.index.parts import Ids, Numbers
-from shoal.node.modules.search.ranking import first_by_number
+from shoal.node.modules.search.rows.ranking import first_by_number
 from shoal.plugin import Budget
 
 TEXT_SCORE, DISTANCE = b"\0text", b"\0distance"

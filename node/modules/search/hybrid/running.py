@@ -18,10 +18,10 @@ from shoal.node.modules.search.declarations import DEFAULT_DIALECT
 from shoal.node.modules.search.hybrid.clauses import HybridOptions
 from shoal.node.modules.search.hybrid.fusion import DISTANCE, SEARCH, TEXT_SCORE, VSIM
 from shoal.node.modules.search.matching import QueryRequest, find_matches
-from shoal.node.modules.search.paging import Page, Pager, check_room_for_cursors
 from shoal.node.modules.search.query.nodes import And, Everything, Maybe, Node, Not, Or, Similar, Tags
 from shoal.node.modules.search.query.planner import query_vector
-from shoal.node.modules.search.ranking import first_by_number
+from shoal.node.modules.search.rows.paging import Page, Pager, check_room_for_cursors
+from shoal.node.modules.search.rows.ranking import first_by_number
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Call, CommandError, Reply
 

@@ -12,9 +12,9 @@ from typing import Any
 
 import numpy as np
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.index.matrix import Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, grown
+from shoal.node.modules.search.schema.definition import Field
 
 WHOLE = None
 """In place of a field's name: a time before which the hash cannot lose its last field."""

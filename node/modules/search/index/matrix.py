@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from shoal.node.modules.search.index.parts import Ids, grown
-from shoal.node.modules.search.ranking import first_by_number
+from shoal.node.modules.search.rows.ranking import first_by_number
 
 Vector: TypeAlias = NDArray[np.floating[Any]]
 Neighbors: TypeAlias = tuple[Ids, Vector]

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.index.loops import index_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers, grown
+from shoal.node.modules.search.schema.definition import Field
 
 CHUNK_SIZE = 1024
 

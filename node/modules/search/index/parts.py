@@ -8,9 +8,9 @@ from typing import Any, Protocol, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.index.tokens import folded
+from shoal.node.modules.search.schema.definition import Field
 
 Ids: TypeAlias = NDArray[np.int64]
 Mask: TypeAlias = NDArray[np.bool_]

@@ -13,10 +13,10 @@ from typing import Any
 
 import numpy as np
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.index.numbers import SortedPairs, Span
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, NO_IDS, Ids, Mask, distinct, grow_list
+from shoal.node.modules.search.schema.definition import Field
 from shoal.node.modules.search.words import to_number
 
 EARTH_RADIUS = 6372797.560856

@@ -11,7 +11,6 @@ import numpy as np
 
 from shoal.node.modules.json import api as json
 from shoal.node.modules.search.aggregation.expressions import parse_expression
-from shoal.node.modules.search.definition import GEO, GEOSHAPE, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.documents import Document, IndexingError, as_document
 from shoal.node.modules.search.extras import has_libraries
 from shoal.node.modules.search.index.expiries import Expiries
@@ -33,6 +32,7 @@ from shoal.node.modules.search.index.synonyms import Synonyms
 from shoal.node.modules.search.index.tags import TagIndex
 from shoal.node.modules.search.index.text import TextIndex
 from shoal.node.modules.search.index.vectors import VectorIndex
+from shoal.node.modules.search.schema.definition import GEO, GEOSHAPE, NUMERIC, TAG, TEXT, Definition, Field
 from shoal.node.modules.search.words import to_number
 from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Budget, CommandError, HashValue, KeyIndex, Value, key_slot

@@ -14,7 +14,6 @@ from collections.abc import Callable
 import numpy as np
 from xxhash import xxh3_64_intdigest
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.extras import library
 from shoal.node.modules.search.index.geometry import (
@@ -28,6 +27,7 @@ from shoal.node.modules.search.index.geometry import (
 from shoal.node.modules.search.index.numbers import SortedPairs, Span
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask, grow_list, grown
 from shoal.node.modules.search.index.wkt import ShapeError, read_rings
+from shoal.node.modules.search.schema.definition import Field
 from shoal.plugin import CommandError
 
 _NARROWEST = 2.0**-30

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from shoal.node.modules.search.definition import Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list
 from shoal.node.modules.search.index.postings import Postings
+from shoal.node.modules.search.schema.definition import Field
 
 Tags = bytes | tuple[bytes, ...]
 """One tag needs no tuple."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import numpy as np
 
-from shoal.node.modules.search.definition import LANGUAGES, Definition, Field
 from shoal.node.modules.search.documents import Document
 from shoal.node.modules.search.extras import has_libraries
 from shoal.node.modules.search.index.chinese import is_segmented, segmented
@@ -17,6 +16,7 @@ from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
 from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.tokens import SOUND_MARK, STEM_MARK, indexed_sound, stems_of
+from shoal.node.modules.search.schema.definition import LANGUAGES, Definition, Field
 
 ID_SHIFT = 32
 FIELD_SHIFT = 16

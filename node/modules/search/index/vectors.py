@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 from xxhash import xxh3_64_intdigest
 
-from shoal.node.modules.search.definition import Field, VectorOptions
 from shoal.node.modules.search.documents import Document, IndexingError
 from shoal.node.modules.search.index.matrix import ID_BITS, Matrix, Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, distinct, grown
+from shoal.node.modules.search.schema.definition import Field, VectorOptions
 from shoal.node.modules.vector_graph import Graph, Rows, Shape
 
 _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "i1", b"UINT8": "u1"}

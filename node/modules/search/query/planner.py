@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 
-from shoal.node.modules.search.definition import GEOSHAPE, VectorOptions
 from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
@@ -29,6 +28,7 @@ from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.proximity import Proximity
 from shoal.node.modules.search.query.scoring import DisMax, Scorer, Scores
 from shoal.node.modules.search.query.steps import NOTHING, Add, Step
+from shoal.node.modules.search.schema.definition import GEOSHAPE, VectorOptions
 from shoal.node.modules.search.words import shown, to_count, to_number, unsupported
 from shoal.plugin import CommandError
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.node.modules.search.definition import Definition
+from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.words import Words, unsupported
 from shoal.plugin import Budget, Call, CommandError, Reply
 

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from shoal.node.modules.search.definition import TEXT, Definition, Field
 from shoal.node.modules.search.documents import stored_document
 from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.loops import marking_loops
@@ -25,6 +24,7 @@ from shoal.node.modules.search.query import nodes
 from shoal.node.modules.search.query.expansion import Expander
 from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.query.scoring import Scorer
+from shoal.node.modules.search.schema.definition import TEXT, Definition, Field
 from shoal.node.modules.search.showing.styles import Style, Styles
 from shoal.node.modules.search.showing.summaries import fragments, opening
 from shoal.node.modules.search.words import shown

@@ -9,7 +9,6 @@ from typing import Any
 
 from sortedcontainers import SortedList
 
-from shoal.node.modules.search.catalog import named_entry
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.index.loops import suggestion_loops as loops
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -20,6 +19,7 @@ from shoal.node.modules.search.query import nodes
 from shoal.node.modules.search.query.patterns import matching_terms
 from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.query.scoring import Scorer
+from shoal.node.modules.search.schema.catalog import named_entry
 from shoal.node.modules.search.spelling.dictionaries import Dictionaries, Dictionary
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import Words, shown, to_count

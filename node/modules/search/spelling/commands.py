@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from shoal.node.modules.search.catalog import is_spread, propagate_if_own
 from shoal.node.modules.search.index.loops import suggestion_loops as loops
+from shoal.node.modules.search.schema.catalog import is_spread, propagate_if_own
 from shoal.node.modules.search.spelling.dictionaries import ITSELF, Dictionaries
 from shoal.node.modules.search.spelling.spreading import spread
 from shoal.node.modules.search.spelling.stamps import Stamps

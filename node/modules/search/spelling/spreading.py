@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
-from shoal.node.modules.search.catalog import check_shared
 from shoal.node.modules.search.cluster.spreading import (
     COMPARE_EVERY_MS,
     COMPARE_MS_PER_SHARD,
     WAIT_MS,
     ask_primaries,
 )
+from shoal.node.modules.search.schema.catalog import check_shared
 from shoal.node.modules.search.spelling.dictionaries import ITSELF, Dictionaries
 from shoal.node.modules.search.spelling.stamps import (
     BUCKETS,

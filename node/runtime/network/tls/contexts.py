@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from shoal import openssl
 from shoal.node.runtime.network.tls.tls_socket import TlsContext
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_types import DirectiveError
+from shoal.support import openssl
 
 _DEFAULT_PROTOCOLS = "TLSv1.2 TLSv1.3"
 _PROTOCOLS = {

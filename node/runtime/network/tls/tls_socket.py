@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.openssl import error_text
+from shoal.support.openssl import error_text
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer

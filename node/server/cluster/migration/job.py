@@ -7,8 +7,8 @@ from enum import Enum
 from typing import TypeAlias
 
 from shoal.cluster.slot_sets import ranges_of
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.resp.replies import Reply
+from shoal.support.lazy_dataclasses import dataclass
 
 Steps: TypeAlias = Generator[int, None, None]
 """Work that spans turns. Each step yields the longest delay in milliseconds before the next one."""

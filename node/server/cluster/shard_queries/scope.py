@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_to_bitmap, ranges_of, slots_of, without
 from shoal.cluster.slots import SLOT_BITMAP_BYTES, key_slot
-from shoal.lazy_dataclasses import dataclass
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.state.context import ServerContext
+from shoal.support.lazy_dataclasses import dataclass
 
 COMMAND = b"SHARD-SCOPE"
 MAX_LISTED_KEYS = 100_000

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.text_files import NotText, read_text, text_of
+from shoal.support.text_files import NotText, read_text, text_of
 
 TEXT = "requirepass Büro\nport 1\n"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.node.server.commands.info_constants import CONSTANTS
-from shoal.node.server.commands.info_sections import SECTIONS, info_text
+from shoal.node.server.commands.monitoring.info_constants import CONSTANTS
+from shoal.node.server.commands.monitoring.info_sections import SECTIONS, info_text
 from tests.unit.server.client import World, fields
 
 REDIS_7_0 = """

@@ -6,7 +6,7 @@ from random import Random
 
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_syntax import BufferLimit
 from shoal.node.server.server import Server

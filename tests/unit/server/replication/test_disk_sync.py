@@ -13,7 +13,7 @@ from shoal.cluster.effects import LogLine
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.state.effects import (
     AbortSnapshot,
     BeginSnapshot,

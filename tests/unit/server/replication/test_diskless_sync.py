@@ -14,7 +14,7 @@ from shoal.node.replication.psync_client import (
     SnapshotBegins,
 )
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.replication.diskless_transfer import (
     IDLE_BYTES_PER_TURN,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from tests.unit.garbage import cyclic_garbage
 from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.commands.info_sections import info_text
+from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import ClosePrimaryLink, CloseSession, OpenPrimaryLink, SendToPrimary

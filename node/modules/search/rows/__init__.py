@@ -1,0 +1,1 @@
+"""Makes the rows of a reply from the matches of a query. Start with `ranking.py`."""

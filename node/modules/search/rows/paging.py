@@ -1,0 +1,173 @@
+"""Pulls the rows of an aggregation in steps, and replies with all of them or with a cursor's next page."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from shoal.node.modules.search.aggregating import Aggregation, Ask
+from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch
+from shoal.node.modules.search.aggregation.cursors import Cursor
+from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
+from shoal.node.modules.search.aggregation.values import as_reply
+from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
+from shoal.node.modules.search.rows.row_replies import items_per_row, write_rows
+from shoal.node.modules.search.schema.catalog import Catalog, each_catalog, entry_to_query
+from shoal.node.modules.search.searching import result_map
+from shoal.node.modules.search.words import Words, to_count
+from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, Steps
+
+_HERE = object()
+"""The answer of a node that has all documents, and so needs no network."""
+
+
+@dataclass
+class Page:
+    rows: Output
+    count: int = 0
+    is_last: bool = False
+
+    @classmethod
+    def of(cls, query: Aggregation) -> Page:
+        return cls(
+            Output(query.call.protocol, query.budget, None if query.options.expands_json else as_reply)
+        )
+
+
+class Pager:
+    """Nothing that it refers to refers back to it. So its query ends as soon as it is dropped."""
+
+    def __init__(self, query: Aggregation, finish: Callable[[Reply], Reply] = lambda reply: reply) -> None:
+        self._query, self._finish = query, finish
+        self._stream = _pages(query)
+
+    def read(self, call: Call, id_: int = 0, size: int = 0) -> Steps:
+        if id_:
+            self._query.begin_page(call, size)
+        return self._go_on(call, id_)
+
+    def _go_on(self, call: Call, id_: int) -> Steps:
+        try:
+            item = yield from self._query.pull(self._stream)
+            if isinstance(item, Ask):
+                return self._ask(call, id_, item)
+            reply = self._reply(call, id_, item)
+            return spliced(reply, call.protocol) if item.rows.size > PART_BYTES else reply
+        except BaseException:  # also when the client has left
+            self._stream.close()
+            raise
+
+    def _ask(self, call: Call, id_: int, ask: Ask) -> Reply:
+        def merge(answers: Answers) -> Reply:
+            ask.answers = None if answers and answers[0] is _HERE else answers
+            return call.run_in_steps(self._go_on(call, id_))
+
+        query, words = self._query, (*self._query.words, *ask.options)
+        former = None if query.former_part is None else (query.former_part, *words)
+        return ask_shards(
+            call,
+            query.entry,
+            (query.part, *words),
+            lambda: _HERE,
+            merge,
+            query.options,
+            InSteps(former, query.timeout_ms),
+        )
+
+    def _results(self, call: Call, page: Page) -> Reply:
+        query = self._query
+        if call.protocol == 2:
+            count = 1 + page.count * items_per_row(query.options)
+            return page.rows.take(b"*%d\r\n:%d\r\n" % (count, query.total))
+        results = result_map(query.total, page.rows.take_array(page.count))
+        results[b"warning"] = [] if query.is_complete else [PARTIAL_WARNING]
+        return results | {b"format": b"EXPAND"} if query.options.expands_json else results
+
+    def _reply(self, call: Call, id_: int, page: Page) -> Reply:
+        reply, has_cursor = self._results(call, page), self._query.options.cursor is not None
+        if page.is_last or not has_cursor:
+            self._stream.close()
+            return self._finish([reply, 0] if has_cursor else reply)
+        finish, self._finish = self._finish, lambda reply: reply
+        return finish([reply, self.keep(call, id_)])
+
+    def keep(self, call: Call, id_: int = 0) -> int:
+        """Let FT.CURSOR read on. Returns the cursor's id."""
+        cursors, name = call.module_data(Catalog).cursors, self._query.definition.name
+        assert self._query.options.cursor is not None
+        if not id_:
+            check_room_for_cursors(call, name, 1)
+            id_ = cursors.new_id(call.rng)
+        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + self._query.options.cursor[1])
+        return id_
+
+
+def check_room_for_cursors(call: Call, index: bytes, count: int) -> None:
+    call.module_data(Catalog).cursors.check_room(index, count, call.shared_data(Catalog).cursors.memory)
+
+
+def _pages(query: Aggregation) -> Generator[Any, None, None]:
+    """A full page waits for one more row, so that the last page can say that it is."""
+    page = Page.of(query)
+    try:
+        for batch in query.rows():
+            if type(batch) is not Batch:
+                yield batch
+                continue
+            start, most = 0, rows_per_batch(16 * len(batch.columns)) // 4
+            while start < len(batch):
+                if page.count >= query.page_size:
+                    query.budget.release(page.rows.size)
+                    yield page
+                    page = Page.of(query)
+                piece = batch.sliced(start, start + min(query.page_size - page.count, most))
+                yield from write_rows(piece, page.rows, query)
+                page.count += len(piece)
+                start += len(piece)
+        page.is_last = True
+        yield page
+    finally:
+        query.close()
+
+
+def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: bytes) -> Reply:
+    catalog, id_ = call.module_data(Catalog), to_count(number)
+    if id_ is None:
+        raise CommandError("Bad cursor ID")
+    count = len(catalog.cursors.by_id)
+    catalog.cursors.drop_idle(call.now_ms)
+    if action.upper() == b"GC":
+        return count - len(catalog.cursors.by_id)
+    cursor, entry = catalog.cursors.by_id.get(id_), entry_to_query(call, name)
+    if cursor is not None and (entry is None or entry.definition.name != cursor.index):
+        cursor = None
+    if action.upper() == b"DEL":
+        if cursor is None:
+            raise CommandError("Cursor does not exist")
+        del catalog.cursors.by_id[id_]
+        return OK
+    if action.upper() != b"READ":
+        raise CommandError("Unknown subcommand")
+    size = _page_size(options)
+    if cursor is None:
+        raise CommandError("Cursor not found")
+    del catalog.cursors.by_id[id_]
+    return call.run_in_steps(cursor.read(call, id_, size))
+
+
+def _page_size(options: Sequence[bytes]) -> int:
+    words = Words(options)
+    if words.skip(b"MAXIDLE"):  # redis-py can send it. As in Redis, the cursor keeps its idle time.
+        words.number("MAXIDLE")
+    if not words:
+        return 0
+    words.choice("FT.CURSOR READ", (b"COUNT",))
+    if (size := to_count(words.take("COUNT"))) is None:
+        raise CommandError("Bad value for COUNT")
+    return size
+
+
+def drop_idle_cursors(call: Call, execute: Execute) -> None:
+    for catalog in each_catalog(call):
+        catalog.cursors.drop_idle(call.now_ms)

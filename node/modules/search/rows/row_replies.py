@@ -1,0 +1,113 @@
+"""Encodes the rows of an aggregation for its client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from itertools import chain
+from typing import Any
+
+from shoal.node.modules.search.aggregate_options import AggregateOptions
+from shoal.node.modules.search.aggregating import ROW_SCORE, Aggregation
+from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, values_of
+from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, Output
+from shoal.node.modules.search.aggregation.values import Shown, Value
+from shoal.node.modules.search.rows.loading import EVERYTHING
+from shoal.node.modules.search.showing.expanding import expanded
+from shoal.plugin import Budget, Encodable, Reply, encode_reply
+
+
+def items_per_row(options: AggregateOptions) -> int:
+    """In RESP2, the parts of all rows form one array."""
+    return options.with_scores + options.with_sort_keys + (not options.no_content)
+
+
+def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
+    options, protocol = query.options, output.protocol
+    size = batch.size() + len(batch) * sum(len(name) + 16 for name in batch.columns)
+    is_small = size <= MAX_BYTES_AT_ONCE
+    parts: dict[bytes, list[Any]] = {}
+    if options.with_scores:
+        scores = values_of(batch.columns.get(ROW_SCORE, [0.0] * len(batch)))  # a group has none
+        # `Output.write` would round them like the fields.
+        parts[b"score"] = (
+            scores if is_small else [Encodable.of_parts([encode_reply(each, protocol)]) for each in scores]
+        )
+    if options.with_sort_keys:
+        parts[b"sortkey"] = _sort_keys(batch, options)
+    if options.expands_json and not options.no_content:
+        parts[b"extra_attributes"] = yield from _expanded_fields(batch, query)
+    elif not options.no_content:
+        parts[b"extra_attributes"] = _fields(batch, options, replies_of if is_small else values_of)
+    query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
+    if protocol == 3 and not query.has_bare_rows:
+        items = _maps(parts | {b"values": [[]] * len(batch)}, len(batch))
+    else:
+        items = list(chain.from_iterable(zip(*parts.values(), strict=True)))
+    if is_small:
+        output.add(encode_reply(items, protocol).partition(b"\n")[2])  # without their count
+    else:
+        for item in items:
+            yield from output.write(item)
+    yield
+
+
+def _maps(columns: dict[bytes, list[Any]], count: int) -> list[Any]:
+    rows: list[dict[bytes, Any]] = [{} for _ in range(count)]
+    for name, column in columns.items():
+        for row, value in zip(rows, column, strict=True):
+            row[name] = value
+    return rows
+
+
+def _sort_keys(batch: Batch, options: AggregateOptions) -> list[bytes | None]:
+    names = [stage.keys[0][0] for stage in options.final_arrangements() if stage.keys]
+    return list(map(_marked, values_of(batch.columns[names[-1]]))) if names else [None] * len(batch)
+
+
+def _marked(value: Value) -> bytes | None:
+    if isinstance(value, float):
+        return b"#%.17g" % value
+    return b"$" + value if isinstance(value, bytes) else None
+
+
+def _fields(
+    batch: Batch, options: AggregateOptions, listed: Callable[[Column], list[Any]]
+) -> list[dict[bytes, Any]]:
+    """A field that a document lacks is left out. A null that a stage has computed is shown."""
+    rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
+    for name in sorted(batch.columns, key=lambda name: options.places.get(name, -1)):
+        if name.startswith(b"\0"):
+            continue
+        shows_null = name in options.computed
+        for row, value in zip(rows, listed(batch.columns[name]), strict=True):
+            if value is not None or shows_null:
+                row[name] = value
+    if EVERYTHING in batch.columns:
+        for row, words in zip(rows, values_of(batch.columns[EVERYTHING]), strict=True):
+            _add_missing(row, words or ())
+    return rows
+
+
+def _add_missing(row: dict[bytes, Any], words: Any) -> None:
+    pairs = iter(words)
+    for name, value in zip(pairs, pairs, strict=True):
+        row.setdefault(name, value)
+
+
+def _expanded_fields(batch: Batch, query: Aggregation) -> Generator[None, None, list[Any]]:
+    rows, options = _fields(batch, query.options, values_of), query.options
+    has_root = EVERYTHING in batch.columns and b"$" not in options.places
+    for row in rows:
+        for name, value in row.items():
+            row[name] = (expanded if has_root and name == b"$" else _expanded)(value, query.budget)
+        yield
+    return rows
+
+
+def _expanded(value: Value, budget: Budget) -> Reply:
+    budget.spend()
+    if isinstance(value, Shown):
+        return expanded(value.text, budget)
+    if isinstance(value, list):
+        return [_expanded(each, budget) for each in value]
+    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) < 2**63 else value

@@ -1,0 +1,1 @@
+"""What FT.CREATE defines, and how that is kept, saved and dropped. Start with `definition.py`."""

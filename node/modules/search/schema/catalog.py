@@ -1,0 +1,185 @@
+"""The definitions and aliases. They are saved, replicated and, unlike the indexes, data.
+
+A whole database has a catalog of its own. All other databases share that of database 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Self
+
+from shoal.node.modules.search.aggregation.cursors import Cursors
+from shoal.node.modules.search.extras import missing_extras
+from shoal.node.modules.search.index.doomed import Drop
+from shoal.node.modules.search.index.search_index import SearchIndex
+from shoal.node.modules.search.index.synonyms import Synonyms
+from shoal.node.modules.search.schema.definition import Definition
+from shoal.node.modules.search.schema.newer_forms import read_definitions
+from shoal.node.modules.search.schema.stored_form import (
+    NEWER_VERSIONS,
+    VERSION,
+    load_definition,
+    save_definition,
+)
+from shoal.node.modules.search.words import shown
+from shoal.node.modules.vector_graph import Backlog
+from shoal.plugin import Call, CommandError, Execute, Item, Items, Loading, ModuleData, data_type
+
+
+class Entry:
+    """Creates the `SearchIndex` of each database, and identifies it. It stays the same through FT.ALTER."""
+
+    def __init__(self, definition: Definition, backlog: Backlog) -> None:
+        self.definition, self._backlog = definition, backlog
+        self.synonyms = Synonyms()
+        self.unused_since: tuple[int, int] | None = None
+        """For TEMPORARY: a time after its last use, and the number of writes until then."""
+
+    def __call__(self) -> SearchIndex:
+        return SearchIndex(self.definition, self._backlog, self.synonyms)
+
+
+@data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
+class Catalog(ModuleData):
+    skips_other_versions = True  # the keys in an older snapshot must still load
+    is_built_in = is_per_database = True
+
+    def __init__(self) -> None:
+        self.entries: dict[bytes, Entry] = {}
+        self.aliases: dict[bytes, bytes] = {}
+        self.drops: list[Drop] = []
+        """They are not saved. See `dropping.py`."""
+        self.paused_searches = 0
+        self.backlog = Backlog()
+        self.cursors = Cursors()
+        """They are not saved, and end with the dataset that they have read."""
+
+    def add(self, definition: Definition) -> None:
+        self.entries[definition.name] = Entry(definition, self.backlog)
+
+    def find(self, name: bytes) -> Entry | None:
+        """Look up an index or an alias. That counts as a use."""
+        entry = self.entries.get(name) or self.entries.get(self.aliases.get(name))  # type: ignore[arg-type]
+        if entry is not None:
+            entry.unused_since = None
+        return entry
+
+    def aliases_of(self, name: bytes) -> list[bytes]:
+        return [alias for alias, target in self.aliases.items() if target == name]
+
+    def missing_extras(self) -> list[str]:
+        return sorted({name for entry in self.entries.values() for name in missing_extras(entry.definition)})
+
+    def drop(self, name: bytes) -> None:
+        del self.entries[name]
+        for alias in self.aliases_of(name):
+            del self.aliases[alias]
+        self.cursors.drop_all(name)
+
+    def flushed(self) -> bool:
+        """As in Redis, a flush deletes the indexes. Test suites rely on that."""
+        names = list(self.entries)
+        for name in names:
+            self.drop(name)
+        return bool(names)
+
+    def delays_move(self) -> bool:
+        return bool(self.drops)
+
+    def held_bytes(self) -> int:
+        return self.cursors.memory.size + sum([entry.synonyms.memory for entry in self.entries.values()])
+
+    def indexes(self) -> Iterable[Entry | Drop]:
+        return [*self.entries.values(), *self.drops]
+
+    def is_empty(self) -> bool:
+        return not self.entries
+
+    def commands(self) -> Iterator[tuple[bytes, ...]]:
+        for entry in self.entries.values():
+            yield b"FT.CREATE", *entry.definition.arguments()
+            yield from entry.synonyms.commands(entry.definition.name)
+        for alias, name in self.aliases.items():
+            yield b"FT.ALIASADD", alias, name
+
+    def save(self) -> Iterator[Item]:
+        yield len(self.entries)
+        for name, entry in self.entries.items():
+            yield from save_definition(entry.definition, self.aliases_of(name), entry.synonyms)
+
+    @classmethod
+    def load(cls, items: Items) -> Loading[Self]:
+        catalog, loaded = cls(), []
+        if items.version == VERSION:
+            for _ in range((yield from items.unsigned())):
+                loaded.append((yield from load_definition(items)))  # noqa: PERF401
+        else:
+            loaded, catalog.left_out = read_definitions((yield from items.rest()), items.version)
+        for definition, aliases, synonyms in loaded:
+            catalog.add(definition)
+            catalog.entries[definition.name].synonyms = synonyms
+            catalog.aliases |= dict.fromkeys(aliases, definition.name)
+        return catalog
+
+
+def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
+    """Look up an index or an alias. Redis's commands differ in how they spell the error."""
+    if (entry := call.module_data(Catalog).find(name)) is None:
+        raise CommandError(error)
+    return entry
+
+
+def entry_to_query(call: Call, name: bytes) -> Entry | None:
+    """As in earlier releases, any database can search its keys with a definition of database 0."""
+    entry = call.module_data(Catalog).find(name)
+    return entry or (call.shared_data(Catalog).find(name) if call.has_own_data else None)
+
+
+def is_spread(call: Call) -> bool:
+    """Whether other shards have the same definitions, and some of the documents."""
+    return call.is_clustered and not call.has_own_data
+
+
+def propagate_if_own(call: Call, *command: bytes) -> None:
+    """For a command that is otherwise propagated as typed, or as records."""
+    if call.has_own_data:
+        call.propagate_data(*command)
+
+
+def check_shared(call: Call) -> None:
+    if call.has_own_data:
+        raise CommandError("ERR This command is only for the definitions of database 0")
+
+
+def lacks_known_documents(call: Call, entry: Entry) -> bool:
+    """Whether a database's own index is being built, although clients may have seen it complete.
+
+    That follows a failover or a move soon after FT.CREATE. For spread ones, see `check_caught_up`.
+    """
+    db = call.db
+    return call.has_own_data and db.index_progress(entry) < 1 and not db.index_of(entry).is_first_build
+
+
+def check_built(call: Call, entry: Entry) -> None:
+    if lacks_known_documents(call, entry):
+        raise CommandError(f"TRYAGAIN a shard is still building the index {shown(entry.definition.name)}")
+
+
+def each_catalog(call: Call) -> Iterator[Catalog]:
+    """For a timer: select each database with a catalog in turn."""
+    for number in (0, *call.keyspace.own_data):
+        call.db = call.keyspace.databases[number]
+        yield call.module_data(Catalog)
+
+
+def extend_graphs(call: Call, execute: Execute) -> bool:
+    return any(_extend_graphs(call, catalog) for catalog in each_catalog(call))
+
+
+def _extend_graphs(call: Call, catalog: Catalog) -> bool:
+    def recount(name: bytes) -> None:
+        if entry := catalog.entries.get(name):  # a dropped index lives until it is freed
+            for db in call.databases_with(entry):
+                db.recount_index(entry)
+
+    return catalog.backlog.step(call.clock_ns, recount)

@@ -1,0 +1,200 @@
+"""The commands that change the catalog."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from shoal.node.modules.search.documents import usual_path
+from shoal.node.modules.search.schema import dropping
+from shoal.node.modules.search.schema.catalog import (
+    Catalog,
+    Entry,
+    check_built,
+    lacks_known_documents,
+    named_entry,
+    propagate_if_own,
+)
+from shoal.node.modules.search.schema.create_arguments import has_newer_words, parse_definition, with_fields
+from shoal.node.modules.search.schema.definition import Definition
+from shoal.node.modules.search.words import Words, shown
+from shoal.plugin import OK, Call, CommandError, Reply
+
+MAX_INDEXES = 1024
+
+
+def ft_create(call: Call, *arguments: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if call.db.index != 0 and not (call.is_replaying or call.has_own_data):
+        raise CommandError("Cannot create index on db != 0")
+    if arguments[0] in catalog.entries:
+        raise CommandError("Index already exists")
+    _check_room(call)
+    typed = parse_definition(arguments, is_strict=not call.is_replaying)
+    definition = with_usual_paths(call, typed, 0)
+    check_may_delete(call, definition)
+    create_index(call, definition)
+    if definition != typed or has_newer_words(arguments) or call.has_own_data:
+        call.propagate_data(b"FT.CREATE", *definition.arguments())
+    return OK
+
+
+def ft_restore(call: Call, *arguments: bytes) -> Reply:
+    """Like FT.CREATE, but takes all that a snapshot may have. An index that it replaces keeps its aliases."""
+    definition, catalog = parse_definition(arguments), call.module_data(Catalog)
+    check_may_delete(call, definition)
+    if definition.name not in catalog.entries:
+        _check_room(call)
+    create_index(call, definition)
+    propagate_if_own(call, b"FT._RESTORE", *arguments)
+    return OK
+
+
+def ft_separate(call: Call) -> Reply:
+    """For a restore into a standalone server. Replicas learn of it with the first definition."""
+    if not call.db.index:
+        raise CommandError("ERR This command needs a database above 0")
+    if not call.db.has_own_data:
+        call.db.add_own_data(Catalog())
+    return OK
+
+
+def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
+    """Only a client's new fields change. In a stored definition, `$kind` has always named that member."""
+    if call.is_replaying or not definition.is_json:
+        return definition
+    added = (replace(field, path=usual_path(field.path)) for field in definition.fields[kept:])
+    return replace(definition, fields=(*definition.fields[:kept], *added))
+
+
+def check_may_delete(call: Call, definition: Definition) -> None:
+    """A temporary index deletes its documents later, when no client's rules apply."""
+    if definition.idle_seconds is None or call.is_replaying or call.key_filter(writes=True) is None:
+        return
+    if call.db.has_hidden_slots:  # every user has a filter then
+        raise CommandError("TRYAGAIN This node cannot create a temporary index while it moves slots")
+    raise CommandError("NOPERM TEMPORARY needs the permission to write all keys")
+
+
+def _check_room(call: Call) -> None:
+    if call.has_own_data:
+        call.check_replicas_keep_own_data()
+    if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
+        raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
+
+
+def create_index(call: Call, definition: Definition) -> None:
+    call.module_data(Catalog).add(definition)
+    call.module_data_changed()
+    if call.has_own_data:
+        call.db.index_of(named_entry(call, definition.name)).is_first_build = not call.is_replaying
+
+
+def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    entry, words = named_entry(call, name, "Unknown index name"), Words(arguments)
+    reads_keys = not words.skip(b"SKIPINITIALSCAN")
+    if not words.skip(b"SCHEMA"):
+        raise CommandError("ALTER must be followed by SCHEMA")
+    if not words.skip(b"ADD"):
+        raise CommandError("Unknown action passed to ALTER SCHEMA")
+    if not words:
+        raise CommandError("No fields provided")
+    typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
+    definition = with_usual_paths(call, typed, kept)
+    extend_index(call, entry, definition, reads_keys)
+    if definition != typed or has_newer_words(arguments) or call.has_own_data:
+        head = arguments[: 2 if reads_keys else 3]
+        added = (word for field in definition.fields[kept:] for word in field.arguments())
+        call.propagate_data(b"FT.ALTER", name, *head, *added)
+    return OK
+
+
+def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: bool = True) -> None:
+    """Give an index further fields. Queries on the others stay complete while the keys are read again."""
+    entry.definition = definition
+    is_first_build = not (call.is_replaying or lacks_known_documents(call, entry))
+    for db in call.databases_with(entry):
+        db.index_of(entry).extend(definition)
+        db.index_of(entry).is_first_build = is_first_build
+    if reads_keys:
+        call.refill_index(entry)
+    call.module_data_changed()
+
+
+def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    entry = named_entry(call, name)
+    modes = modes_of(call, entry, options)
+    if len(modes) > 1:
+        raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
+    if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
+        raise CommandError(f"Unknown argument `{shown(options[-1])}`")
+    if modes == [b"DD"]:
+        check_built(call, entry)
+    in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
+    keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
+    if in_steps:
+        dropping.begin(call, entry, call.now_ms)
+    drop_index(call, entry.definition)
+    dropping.delete_documents(call, keys)
+    return call.run_in_steps(dropping.until_deleted(call)) if in_steps else OK
+
+
+def drop_index(call: Call, definition: Definition) -> None:
+    call.module_data(Catalog).drop(definition.name)
+    call.module_data_changed()
+    keeps_documents = [b"_FORCEKEEPDOCS"] * (definition.idle_seconds is not None)  # for a Redis replica
+    call.propagate_data(b"FT.DROPINDEX", definition.name, *keeps_documents)
+
+
+def modes_of(call: Call, entry: Entry, options: tuple[bytes, ...]) -> list[bytes]:
+    """As in Redis, a temporary index takes its documents along. A stream has those deletions itself."""
+    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    return modes or [b"DD"] * (entry.definition.idle_seconds is not None and not call.is_replaying)
+
+
+def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if alias in catalog.aliases and name in catalog.entries:
+        raise CommandError("Alias already exists")
+    return ft_aliasupdate(call, alias, name)
+
+
+def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
+    catalog = call.module_data(Catalog)
+    if name not in catalog.entries:
+        raise CommandError("Unknown index name (or name is an alias itself)")
+    catalog.aliases[alias] = name
+    call.module_data_changed()
+    propagate_if_own(call, b"FT.ALIASUPDATE", alias, name)
+    return OK
+
+
+def ft_aliasdel(call: Call, alias: bytes) -> Reply:
+    if call.module_data(Catalog).aliases.pop(alias, None) is None:
+        raise CommandError("Alias does not exist")
+    call.module_data_changed()
+    propagate_if_own(call, b"FT.ALIASDEL", alias)
+    return OK
+
+
+# --- the forms in which a Redis primary sends these commands ---------------------------------------
+
+
+def ft_create_if_new(call: Call, *arguments: bytes) -> Reply:
+    return OK if arguments[0] in call.module_data(Catalog).entries else ft_create(call, *arguments)
+
+
+def ft_alter_if_new(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    try:
+        return ft_alter(call, name, *arguments)
+    except CommandError as error:
+        if not error.text.startswith(b"Duplicate field"):
+            raise
+    return OK
+
+
+def ft_aliasadd_if_new(call: Call, alias: bytes, name: bytes) -> Reply:
+    return OK if alias in call.module_data(Catalog).aliases else ft_aliasadd(call, alias, name)
+
+
+def ft_aliasdel_if_present(call: Call, alias: bytes) -> Reply:
+    return ft_aliasdel(call, alias) if alias in call.module_data(Catalog).aliases else OK

@@ -1,0 +1,243 @@
+"""The commands for atomic slot migration: those of Valkey 9 and those of Redis 8.4."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from shoal.cluster.slot_sets import ranges_to_bits, slots_of
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.cluster.single_shard.single_shard import check_slots_may_move
+from shoal.node.server.commands.cluster_mode.cluster import DISABLED, cluster_of
+from shoal.node.server.commands.cluster_mode.cluster_slots import parse_slot
+from shoal.node.server.server_session import ServerSession
+
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.migration.job import Job
+    from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+
+ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_BOUNDS = Arg("start-slot", "integer"), Arg("end-slot", "integer")
+_WRONG_ARITY = "ERR wrong number of arguments for 'cluster|migration' command"
+_UNKNOWN_ARGUMENT = "ERR unknown argument"
+
+
+def migrations_of(session: ServerSession) -> SlotMigrations:
+    if session.server.slot_migrations is None:
+        raise CommandError(DISABLED)
+    return session.server.slot_migrations
+
+
+# --- Valkey's commands, which are sent to the source ---------------------------------------------------
+
+
+@command(
+    "CLUSTER|MIGRATESLOTS",
+    arity=-4,
+    flags=ADMIN,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N ranges. The keys move in the background.",
+    summary="Starts to move slots with their keys from this node to others.",
+    arguments=(
+        block(
+            "migration-group",
+            Arg("slotsrange-token", "pure-token", token="SLOTSRANGE"),
+            block("range", *_BOUNDS, multiple=True),
+            Arg("node-token", "pure-token", token="NODE"),
+            Arg("node-id"),
+            Arg(
+                "auth",
+                "block",
+                token="AUTH",
+                optional=True,
+                since="9.2.0",
+                arguments=(Arg("username"), Arg("password")),
+            ),
+            multiple=True,
+        ),
+    ),
+)
+def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
+    """Start all migrations or none."""
+    migrations, view = migrations_of(session), cluster_of(session).view
+    wanted, named, rest = [], 0, args
+    while rest:
+        slots, rest = take_ranges(rest)
+        check_can_export(session, slots)
+        if slots & named:
+            raise CommandError("ERR Slot ranges in migrations overlap")
+        if len(rest) < 2 or _keyword(rest[0]) != b"NODE":
+            raise CommandError(SYNTAX_ERROR)
+        has_credentials = len(rest) >= 5 and rest[2].upper() == b"AUTH"
+        wanted.append((slots, find_target(view, rest[1]), rest[3:5] if has_credentials else ()))
+        named, rest = named | slots, rest[5 if has_credentials else 2 :]
+    for slots, target, credentials in wanted:
+        migrations.start_export(slots, target, credentials=credentials)
+    return OK
+
+
+@command(
+    "CLUSTER|GETSLOTMIGRATIONS",
+    arity=2,
+    flags=ADMIN,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N migrations.",
+    summary="Returns the current and recent slot migrations of this node, newest first.",
+)
+def cluster_getslotmigrations(session: ServerSession) -> Reply:
+    return [job.valkey_status() for job in reversed(migrations_of(session).jobs.values())]
+
+
+@command(
+    "CLUSTER|CANCELSLOTMIGRATIONS",
+    arity=2,
+    flags=ADMIN,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N migrations.",
+    summary="Cancels the slot migrations from this node that have not been handed off yet.",
+)
+def cluster_cancelslotmigrations(session: ServerSession) -> Reply:
+    migrations = migrations_of(session)
+    exports = [job for job in migrations.running if job.is_export]
+    if not exports:
+        raise CommandError("ERR No migrations ongoing")
+    for job in exports:
+        migrations.cancel(job)
+    return OK
+
+
+# --- Redis's command, which is sent to the target ------------------------------------------------------
+
+
+@command(
+    "CLUSTER|MIGRATION",
+    arity=-4,
+    flags=ADMIN,
+    group="cluster",
+    since="8.4.0",
+    complexity="O(N) for N slots or migrations. The keys move in the background.",
+    summary="Starts to move slots to this node, or reports or cancels slot migrations.",
+    arguments=(
+        one_of(
+            "subcommand",
+            block("import", *_BOUNDS, token="IMPORT", multiple=True),
+            Arg("cancel", "oneof", token="CANCEL", arguments=(Arg("task-id", token="ID"), token("ALL"))),
+            Arg(
+                "status",
+                "oneof",
+                token="STATUS",
+                arguments=(Arg("task-id", token="ID", optional=True), token("ALL", optional=True)),
+            ),
+        ),
+    ),
+)
+def cluster_migration(session: ServerSession, action: bytes, *args: bytes) -> Reply:
+    migrations = migrations_of(session)
+    match action.upper():
+        case b"IMPORT":
+            return _import(session, args)
+        case b"STATUS":
+            return [job.redis_status() for job in _select_jobs(migrations, args)]
+        case b"CANCEL":
+            return sum(map(migrations.cancel, _select_jobs(migrations, args)))
+    raise CommandError(_UNKNOWN_ARGUMENT)
+
+
+def _import(session: ServerSession, bounds: Sequence[bytes]) -> Reply:
+    migrations, view = migrations_of(session), cluster_of(session).view
+    if len(bounds) % 2:
+        raise CommandError(_WRONG_ARITY)
+    slots = _parse_ranges(bounds)
+    if not view.myself.is_primary:
+        raise CommandError("ERR slot migration not allowed on replica.")
+    if unowned := slots & ~view.assigned_bits:
+        raise CommandError(f"ERR slot has no owner: {next(slots_of(unowned))}")
+    source, *others = [node for node in view.nodes.values() if node.slot_bits & slots]
+    if others:
+        raise CommandError("ERR slots belong to different source nodes")
+    if source.is_myself:
+        raise CommandError("ERR this node is already the owner of the slot range")
+    if any(job.slots & slots and not job.is_export and job.outcome is None for job in migrations.running):
+        raise CommandError("ERR overlapping import exists")
+    check_can_migrate(view, slots)
+    return migrations.start_import(slots, source).name.encode()
+
+
+def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]:
+    length = {b"ALL": 1, b"ID": 2}.get(args[0].upper())
+    if length != len(args):
+        raise CommandError(_UNKNOWN_ARGUMENT if length is None else _WRONG_ARITY)
+    return [job for job in reversed(migrations.jobs.values()) if length == 1 or job.name.encode() == args[1]]
+
+
+# --- arguments -----------------------------------------------------------------------------------------
+
+
+def _keyword(arg: bytes) -> bytes:
+    """valkey-cli 9.1 sends SLOTSRANGE with the zero byte that ends a string in C."""
+    return arg.upper().removesuffix(b"\0")
+
+
+def take_ranges(args: tuple[bytes, ...]) -> tuple[int, tuple[bytes, ...]]:
+    """Parse a leading `SLOTSRANGE first last ...`. Returns the slot set and the remaining arguments."""
+    if _keyword(args[0]) != b"SLOTSRANGE":
+        raise CommandError(SYNTAX_ERROR)
+    end = next((at for at in range(1, len(args), 2) if parse_integer(args[at]) is None), len(args))
+    if end == 1:
+        raise CommandError("ERR No slot ranges specified")
+    if end % 2 == 0:
+        raise CommandError("ERR No end slot for final slot range")
+    return _parse_ranges(args[1:end]), args[end:]
+
+
+def _parse_ranges(bounds: Sequence[bytes]) -> int:
+    slots = 0
+    for first, last in zip(map(parse_slot, bounds[::2]), map(parse_slot, bounds[1::2]), strict=True):
+        if first > last:
+            raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+        added = ranges_to_bits([(first, last)])
+        if slots & added:
+            raise CommandError(f"ERR Slot {next(slots_of(slots & added))} specified multiple times")
+        slots |= added
+    return slots
+
+
+def find_target(view: ClusterView, node_id: bytes) -> Node:
+    node = view.nodes.get(node_id.decode("latin-1"))
+    if node is None or node.handshake:
+        raise CommandError(f"ERR Unknown node name: {node_id[:64].decode('utf-8', 'replace')}")
+    if node.is_myself:
+        raise CommandError("ERR Target node can not be this node.")
+    if not node.is_primary or node.is_in_shard_of(view.myself):
+        raise CommandError("ERR Target node is not the primary of another shard")
+    if node.is_witness:
+        raise CommandError("ERR Target node is a witness and holds no data")
+    return node
+
+
+def check_can_migrate(view: ClusterView, slots: int) -> None:
+    if not view.myself.is_primary or view.awaiting_failover:
+        raise CommandError("ERR Slot migration can only be used on primary nodes.")
+    if view.myself.is_witness:
+        raise CommandError("ERR This node is a witness and holds no data")
+    if slots & (view.migrating_bits | view.importing_bits):
+        raise CommandError("ERR all slot states must be STABLE to start a slot migration task.")
+
+
+def check_can_export(session: ServerSession, slots: int) -> None:
+    view = cluster_of(session).view
+    check_can_migrate(view, slots)
+    if slots & ~view.myself.slot_bits:
+        raise CommandError("ERR Slots are not served by this node.")
+    check_slots_may_move(session.server.context)
+    for job in migrations_of(session).running:
+        if job.is_export and job.outcome is None and job.slots & slots:
+            raise CommandError(f"ERR I am already migrating slot {next(slots_of(job.slots & slots))}.")

@@ -1,0 +1,183 @@
+"""The CLUSTER subcommands that assign and move slots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from shoal.cluster.events import (
+    AddSlots,
+    DelSlots,
+    FlushSlots,
+    SetSlot,
+    SetSlotImporting,
+    SetSlotMigrating,
+    SetSlotNode,
+    SetSlotStable,
+    SlotChangedByPrimary,
+)
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.server.commands.cluster_mode.cluster import cluster_of
+from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+
+_RETRY_MS = 100
+_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
+
+
+@command(
+    "CLUSTER|ADDSLOTS",
+    arity=-3,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(N) for N given slots.",
+    summary="Assigns unowned slots to this node.",
+    arguments=(Arg("slot", "integer", multiple=True),),
+)
+def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
+    return cluster_of(session).request(AddSlots(tuple(parse_slot(slot) for slot in slots)))
+
+
+@command(
+    "CLUSTER|ADDSLOTSRANGE",
+    arity=-4,
+    flags=_ADMIN,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N slots in the given ranges.",
+    summary="Assigns ranges of unowned slots to this node.",
+    arguments=(_RANGE,),
+)
+def cluster_addslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
+    cluster = cluster_of(session)
+    return cluster.request(AddSlots(_slots_in_ranges("addslotsrange", bounds)))
+
+
+@command(
+    "CLUSTER|DELSLOTS",
+    arity=-3,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(N) for N given slots.",
+    summary="Marks slots as unowned in this node's view.",
+    arguments=(Arg("slot", "integer", multiple=True),),
+)
+def cluster_delslots(session: ServerSession, *slots: bytes) -> Reply:
+    return cluster_of(session).request(DelSlots(tuple(parse_slot(slot) for slot in slots)))
+
+
+@command(
+    "CLUSTER|DELSLOTSRANGE",
+    arity=-4,
+    flags=_ADMIN,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N slots in the given ranges.",
+    summary="Marks ranges of slots as unowned in this node's view.",
+    arguments=(_RANGE,),
+)
+def cluster_delslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
+    cluster = cluster_of(session)
+    return cluster.request(DelSlots(_slots_in_ranges("delslotsrange", bounds)))
+
+
+@command(
+    "CLUSTER|FLUSHSLOTS",
+    arity=2,
+    flags=_ADMIN,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(1)",
+    summary="Releases all of this node's slots, provided that it holds no keys.",
+)
+def cluster_flushslots(session: ServerSession) -> Reply:
+    return cluster_of(session).request(FlushSlots())
+
+
+@command(
+    "CLUSTER|SETSLOT",
+    arity=-4,
+    flags=_ADMIN | Flag.MAY_REPLICATE,
+    group="cluster",
+    since="3.0.0",
+    complexity="O(1)",
+    summary="Opens a slot for migration, closes it, or assigns it to a node; NX is only for MIGRATING.",
+    arguments=(
+        Arg("slot", "integer"),
+        one_of(
+            "subcommand",
+            Arg("node-id", token="IMPORTING"),
+            Arg("node-id", token="MIGRATING"),
+            Arg("node-id", token="NODE"),
+            token("STABLE"),
+        ),
+        token("NX", optional=True),
+    ),
+)
+def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
+    cluster = cluster_of(session)
+    request = _request(parse_slot(slot), action.lower(), rest)
+    if session.is_replay:
+        cluster.step(SlotChangedByPrimary(request))
+    elif cluster.machine.must_wait(request, now_ms := session.keyspace.steady_ms) and not session.in_exec:
+        argv = [b"CLUSTER", b"SETSLOT", slot, action, *rest]
+        session.server.blocked.block(session, Blocked(BlockReason.MIGRATE, now_ms + _RETRY_MS, argv))
+        return NO_REPLY
+    elif isinstance(request, SetSlotNode) and session.in_exec:
+        cluster.request(replace(request, may_wait=False))
+    else:
+        cluster.request(request)
+    if request.slot not in cluster.view.importing:
+        session.server.imported_keys.slot_closed(request.slot)
+    if request.slot in cluster.view.releases and not session.is_replay:
+        cluster.releases.block(session, request.slot)
+        return NO_REPLY
+    return OK
+
+
+def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
+    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored, because we wait for no replica."""
+    if len(rest) >= 2 and rest[-2].lower() == b"timeout":
+        require_integer(rest[-1])
+        rest = rest[:-2]
+    if action == b"stable" and not rest:
+        return SetSlotStable(slot)
+    if action == b"migrating" and len(rest) == 2 and rest[1].lower() == b"nx":
+        return SetSlotMigrating(slot, rest[0].decode("latin-1"), may_replace=False)
+    if len(rest) == 1:
+        node_id = rest[0].decode("latin-1")
+        if action == b"migrating":
+            return SetSlotMigrating(slot, node_id)
+        if action == b"importing":
+            return SetSlotImporting(slot, node_id)
+        if action == b"node":
+            return SetSlotNode(slot, node_id)
+    raise CommandError("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
+
+
+def parse_slot(text: bytes) -> int:
+    number = parse_integer(text)
+    if number is None or not 0 <= number < SLOT_COUNT:
+        raise CommandError("ERR Invalid or out of range slot")
+    return number
+
+
+def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, ...]:
+    if len(bounds) % 2:
+        raise CommandError(f"ERR wrong number of arguments for 'cluster|{subcommand}' command")
+    return tuple(slot for slots in parse_ranges(bounds) for slot in slots)
+
+
+def parse_ranges(bounds: Sequence[bytes]) -> Iterator[range]:
+    for first_text, last_text in zip(bounds[::2], bounds[1::2], strict=True):
+        first, last = parse_slot(first_text), parse_slot(last_text)
+        if first > last:
+            raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
+        yield range(first, last + 1)

@@ -1,0 +1,165 @@
+"""CLUSTER SYNCSLOTS: the requests that one side of a slot migration sends to the other.
+
+After ESTABLISH, the connection's commands bypass the dispatcher (`cluster/migration/importer.py`).
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slot_sets import slots_of
+from shoal.cluster.state.handoff_records import Handoff, Stage, format_handoffs
+from shoal.cluster.state.view import Node
+from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
+from shoal.node.commands.registry import command
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.commands.cluster_mode.cluster import cluster_of
+from shoal.node.server.commands.cluster_mode.cluster_migration import (
+    ADMIN,
+    check_can_export,
+    check_can_migrate,
+    find_target,
+    migrations_of,
+    take_ranges,
+)
+from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.link_proof import require_member
+
+
+class _Request(NamedTuple):
+    sender: str
+    name: str
+    slots: int
+
+
+@command(
+    "CLUSTER|SYNCSLOTS",
+    arity=-3,
+    flags=ADMIN,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N slots.",
+    summary="Carries the messages between the two nodes of a slot migration.",
+    internal=True,
+)
+def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
+    if session.is_replay:
+        return _follow_valkey(session, kind.upper(), args)
+    migrations, view = migrations_of(session), cluster_of(session).view
+    match kind.upper():
+        case protocol.ESTABLISH if not session.in_exec:
+            return _establish(session, args)
+        case protocol.EXPORT:
+            target, name, slots = _parse_from_member(session, args)
+            check_can_export(session, slots)
+            if name in migrations.jobs:
+                raise CommandError("ERR A slot migration with this name exists")
+            migrations.start_export(slots, find_target(view, target.encode()), name=name)
+            return OK
+        case protocol.OUTCOME:
+            sender, name, slots = _parse_from_member(session, args)
+            if migrations.is_saving(name):
+                return Status(
+                    protocol.CANNOT_SAVE if migrations.jobs[name].disk_obstacle else protocol.SAVING
+                )
+            source = view.nodes.get(sender)
+            is_refused = source is not None and migrations.refuse(name, slots, source)
+            return Status(
+                protocol.reply_from(view.myself.id, protocol.REFUSED) if is_refused else protocol.PENDING
+            )
+    raise CommandError("ERR CLUSTER SYNCSLOTS should only be used by slot migration clients")
+
+
+def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
+    migrations, view = migrations_of(session), cluster_of(session).view
+    has_homes = args[-2:-1] == (protocol.DATABASES,)
+    sender, name, slots = _parse_from_member(session, args[:-2] if has_homes else args)
+    databases = parse_int32(args[-1]) if has_homes else 1
+    check_can_migrate(view, slots)
+    if databases > 1 and (lack := _lack_of_databases(session, databases)):
+        reason = f"Target node cannot take database {databases - 1}. {lack}"
+        migrations.fail_import(name, reason)
+        raise CommandError(f"ERR {reason}")
+    source = view.nodes.get(sender)
+    if source is None or source.is_myself:
+        raise CommandError("ERR Target node does not know the source node")
+    if obstacle := _passing_obstacle(session, source, slots):
+        if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
+            raise CommandError(f"ERR Target node {obstacle}")
+        migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
+        return NO_REPLY
+    _check_has_no_keys(session, slots)
+    migrations.establish(session, name, slots, source, databases)
+    return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+
+
+def _lack_of_databases(session: ServerSession, databases: int) -> str:
+    if databases > 1 + len(session.keyspace.whole_databases):
+        return f"It needs cluster-whole-databases yes and cluster-databases {databases} or more"
+    return migrations_of(session).journal.why_databases_cannot_move()
+
+
+def _check_has_no_keys(session: ServerSession, slots: int) -> None:
+    """They may be the only copies, and a failed import would delete them."""
+    spread, *whole = session.keyspace.moving_with(slots)
+    for slot in slots_of(slots):
+        if spread.count_in_slot(slot):
+            raise CommandError(
+                f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners"
+            )
+    for database in whole:
+        if len(database):
+            raise CommandError(
+                f"ERR Target node has keys in database {database.index} (home slot {database.home_slot})"
+            )
+
+
+def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
+    """Why an import cannot start now, although it may in a moment."""
+    migrations, view = migrations_of(session), cluster_of(session).view
+    if slots & ~source.slot_bits:
+        return "does not agree about current slot ownership"
+    if slots & recorded_slots(view, *Stage):
+        return "has another migration of these slots"
+    if len(view.myself.replicas) < session.server.config.cluster_durable_replicas:
+        return "has fewer replicas than cluster-durable-replicas"
+    if not migrations.journal.has_all_replicas:
+        return "has a replica that is not in sync"
+    return "is paused" if migrations.is_suspended else ""
+
+
+def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Reply:
+    """Hide the keys that a Valkey primary is importing. It propagates every message that it receives."""
+    migrations = session.server.slot_migrations
+    if migrations is not None and kind in (protocol.ESTABLISH, protocol.FINISH):
+        records = [
+            record for record in migrations.journal.records.values() if record.name.encode() not in args
+        ]
+        if kind == protocol.ESTABLISH:
+            source, name, slots = _parse(args)
+            records.append(Handoff(name, Stage.ARRIVING, slots, source, ""))
+        migrations.journal.copy(format_handoffs(records).encode())
+    return OK
+
+
+def _parse_from_member(session: ServerSession, args: tuple[bytes, ...]) -> _Request:
+    request = _parse(args)
+    require_member(session.server.context, session, request.sender)
+    return request
+
+
+def _parse(args: tuple[bytes, ...]) -> _Request:
+    """Parse `SOURCE id` or `TARGET id`, `NAME name` and `SLOTSRANGE first last ...` in any order."""
+    ids, slots = {}, 0
+    while args:
+        if len(args) > 1 and re.fullmatch(rb"[0-9a-z]{40}", args[1]):
+            ids[args[0].upper()], args = args[1].decode(), args[2:]
+        else:
+            slots, args = take_ranges(args)
+    sender = ids.get(b"SOURCE") or ids.get(b"TARGET")
+    if not (sender and slots and b"NAME" in ids):
+        raise CommandError(SYNTAX_ERROR)
+    return _Request(sender, ids[b"NAME"], slots)

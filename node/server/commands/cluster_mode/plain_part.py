@@ -1,0 +1,80 @@
+"""PLAIN-PART: one node's part of a plain client's command for all nodes. See `plain/survey.py`."""
+
+from __future__ import annotations
+
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, RunsOn
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.clients.client_list import parse_unblocking
+from shoal.node.server.clients.keyspace_notifications import classes_heard
+from shoal.node.server.commands.client import client_unblock, visible_clients
+from shoal.node.server.commands.monitoring.info import info_part
+from shoal.node.server.server import Server
+from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Kind
+
+_AT_ONCE = Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY
+
+
+@command(
+    "PLAIN-PART",
+    arity=-2,
+    flags=_AT_ONCE | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.SKIP_MONITOR | Flag.SKIP_SLOWLOG,
+    group="cluster",
+    since="7.0.0",
+    complexity="That of the command.",
+    summary="Runs this node's part of a command that is about all nodes.",
+    arguments=(Arg("command"), Arg("argument", optional=True, multiple=True)),
+    internal=True,
+    permission_of="multi",
+)
+def plain_part(session: ServerSession, *argv: bytes) -> Reply:
+    """Every link has the permission of MULTI. That of the client's command is checked here."""
+    if not session.is_link:
+        raise CommandError("ERR This command is only for the links of a plain port")
+    server = session.server
+    entry = server.table.find(list(argv))
+    is_for_nodes = entry.spec.runs_on in (RunsOn.WORKING_SHARDS, RunsOn.WORKING_NODES)
+    if not (is_for_nodes or entry.spec.name in ("SCRIPT|SHOW", "SCRIPT|FLUSH")):
+        raise CommandError(SYNTAX_ERROR)
+    if session.restricted:
+        server.acl.check(session, entry.spec, list(argv))
+    arguments = argv[entry.skip :]
+    match entry.spec.name:
+        case "INFO":
+            return info_part(session, *arguments)
+        case "CLIENT|UNBLOCK":
+            return _unblock(session, *arguments)
+        case "SCRIPT|SHOW":
+            for port in server.plain_ports:
+                if (body := port.forwarding.scripts.find(arguments[0].lower())) is not None:
+                    return body
+        case "SCRIPT|FLUSH":
+            for port in server.plain_ports:
+                port.forwarding.scripts.flush(port.forwarding.pool.links)
+            if session.has_slots or server.gates.is_script_suspended:  # a primary gets the command itself
+                return OK
+        case "PUBSUB|NUMPAT":
+            return list(server.pubsub.patterns)
+        case "PUBSUB|NUMSUB":
+            return [each for name in arguments for each in (name, _subscribers(server, name))]
+    return entry.handler(session, *arguments)
+
+
+def _unblock(session: ServerSession, *arguments: bytes) -> Reply:
+    number, how = parse_unblocking(*arguments)
+    target = visible_clients(session).get(number)
+    if target is None:
+        return 0
+    if target.forwarding is None:
+        return client_unblock(session, b"%d" % target.id, how)
+    return session.server.plain_port.gathering.unblock_part(target, how)
+
+
+def _subscribers(server: Server, channel: bytes) -> int:
+    """A link stands for its client. But for key events a client may have several, so its entry counts it."""
+    if not classes_heard(Kind.CHANNEL, channel):
+        return len(server.pubsub.channels.get(channel, ()))
+    subscriptions = [each.subscriptions for each in server.sessions.values() if not each.is_link]
+    return sum(channel in each.names[Kind.CHANNEL] for each in subscriptions if each is not None)

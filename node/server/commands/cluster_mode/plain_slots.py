@@ -1,0 +1,109 @@
+"""The internal commands that run a plain client's command on a set of slots. See `plain/all_slots.py`.
+
+Both reply with the slots that they have covered, and the result. Every link has the permission of MULTI. That
+of the client's command is checked here.
+"""
+
+from __future__ import annotations
+
+from typing import cast
+
+from shoal.cluster.slot_sets import bits_to_bitmap, slots_of
+from shoal.cluster.slots import key_slot
+from shoal.node.commands.generic.databases import require_flush_mode
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag
+from shoal.node.dataset.database import Database
+from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.clients.covered_slots import covered_slots
+from shoal.node.server.commands.cluster_mode.cluster import cluster_of
+from shoal.node.server.commands.cluster_mode.slot_keys import KEYS_PER_DEL
+from shoal.node.server.jobs.stepping import SLICE_NS
+from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.command_entry import CommandEntry
+
+_ARGUMENTS = (Arg("slot-bitmap"), Arg("command"), Arg("argument", optional=True, multiple=True))
+
+
+@command(
+    "PLAIN-KEYS",
+    arity=-3,
+    flags=Flag.READONLY | Flag.NOSCRIPT | Flag.NO_MULTI,
+    group="cluster",
+    since="7.0.0",
+    complexity="That of the command, plus O(N) for N slots.",
+    summary="Runs KEYS, DBSIZE or RANDOMKEY on those of some slots that this node serves.",
+    arguments=_ARGUMENTS,
+    internal=True,
+    permission_of="multi",
+)
+def plain_keys(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
+    """RANDOMKEY may return a key of another slot. That is a key of the database all the same."""
+    entry = _permitted(session, argv, "KEYS", "DBSIZE", "RANDOMKEY")
+    covered, result = covered_slots(session.server.context, bitmap), entry.handler(session, *argv[1:])
+    if not _is_whole_node(session, covered):
+        slots = set(slots_of(covered))
+        if entry.spec.name == "DBSIZE":
+            result = sum(map(session.db.count_in_slot, slots))
+        elif entry.spec.name == "KEYS":
+            result = [key for key in cast(list[bytes], result) if key_slot(key) in slots]
+    return [bits_to_bitmap(covered), result]
+
+
+@command(
+    "PLAIN-FLUSH",
+    arity=-3,
+    flags=Flag.WRITE | Flag.NOSCRIPT | Flag.NO_MULTI,
+    group="cluster",
+    since="7.0.0",
+    complexity="O(N) for N keys in the slots.",
+    summary="Runs FLUSHDB or FLUSHALL on those of some slots that this node serves.",
+    arguments=_ARGUMENTS,
+    internal=True,
+    permission_of="multi",
+)
+def plain_flush(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
+    """Deleting slot by slot takes long, so it stops after a slice. The entry asks again for the rest."""
+    entry = _permitted(session, argv, "FLUSHDB", "FLUSHALL")
+    covered = covered_slots(session.server.context, bitmap)
+    if _is_whole_node(session, covered):
+        return [bits_to_bitmap(covered), entry.handler(session, *argv[1:])]
+    require_flush_mode(argv[1:])
+    databases = session.keyspace.databases if entry.spec.name == "FLUSHALL" else [session.db]
+    session.propagated, ends_ns = [], session.clock_ns() + SLICE_NS
+    for slot in slots_of(covered):
+        for database in databases:
+            _flush_slot(session, database, slot)
+        if session.clock_ns() > ends_ns:
+            covered &= (2 << slot) - 1
+            break
+    return [bits_to_bitmap(covered), OK]
+
+
+def _permitted(session: ServerSession, argv: tuple[bytes, ...], *names: str) -> CommandEntry:
+    if not session.is_link:
+        raise CommandError("ERR This command is only for the links of a plain port")
+    entry = session.server.table.find(list(argv))
+    if entry.spec.name not in names:
+        raise CommandError(SYNTAX_ERROR)
+    if session.restricted:
+        session.server.acl.check(session, entry.spec, list(argv))
+    return entry
+
+
+def _is_whole_node(session: ServerSession, slots: int) -> bool:
+    view = cluster_of(session).view
+    return slots == view.myself.slot_bits | view.importing_bits
+
+
+def _flush_slot(session: ServerSession, database: Database, slot: int) -> None:
+    propagation = session.server.propagation
+    if database.home_slot == slot:
+        database.flush(lazily=True)
+        if propagation.is_wanted:
+            propagation.add(database.index, (b"FLUSHDB", b"ASYNC"))
+    while database.home_slot is None and database.count_in_slot(slot):
+        keys = database.drop_from_slot(slot, KEYS_PER_DEL)
+        session.keyspace.changes += len(keys)
+        propagation.record_deletion(database.index, *keys)

@@ -1,0 +1,161 @@
+"""SENTINEL: what clients and charts ask a Sentinel, answered by each node of a single shard.
+
+The queries are not administrative, unlike in Redis. One ACL user can then find the primary and use it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.cluster.events import ReplacePrimary
+from shoal.cluster.sentinel.quorums import NO_MAJORITY
+from shoal.cluster.state.view import Node
+from shoal.node.commands.help import help_command
+from shoal.node.commands.registry import command, container
+from shoal.node.commands.spec import Arg, Flag, Handler, RunsOn
+from shoal.node.dataset.algorithms.glob import compile_glob
+from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status
+from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover
+from shoal.node.server.cluster.single_shard.sentinel_view import Fields, SentinelView, known_view
+from shoal.node.server.commands.cluster_mode.cluster import cluster_of
+from shoal.node.server.gate_checks import LOADING
+from shoal.node.server.server_session import ServerSession
+
+DISABLED = "ERR unknown command 'SENTINEL': a node is a Sentinel only with cluster-single-shard yes"
+_QUERY = Flag.STALE | Flag.LOADING | Flag.NOSCRIPT | Flag.ALLOW_BUSY
+_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT
+
+container(
+    "SENTINEL",
+    group="sentinel",
+    since="2.8.4",
+    summary="Groups the subcommands that tell plain clients where the primary of a single shard is.",
+    runs_on=RunsOn.USUAL_PORT,
+)
+help_command("SENTINEL", since="6.2.0")
+
+
+def _subcommand(
+    name: str, summary: str, *, argument: str = "master-name", flags: Flag = _QUERY, since: str = "2.8.4"
+) -> Callable[[Handler], Handler]:
+    return command(
+        f"SENTINEL|{name}",
+        arity=3 if argument else 2,
+        flags=flags,
+        group="sentinel",
+        since=since,
+        complexity="O(N) for N nodes.",
+        summary=summary,
+        arguments=(Arg(argument),) if argument else (),
+        acl=set() if Flag.ADMIN in flags else {"connection"},
+    )
+
+
+def _shard(session: ServerSession) -> SentinelView:
+    if not session.server.config.cluster_single_shard:
+        raise CommandError(DISABLED)
+    if known_view(session.server.context) is None:
+        raise CommandError(LOADING)
+    return SentinelView(session.server.context, session)
+
+
+def _named(session: ServerSession, name: bytes) -> tuple[SentinelView, Node]:
+    shard = _shard(session)
+    if shard.primary is None or name != shard.name.encode():
+        raise CommandError("ERR No such master with that name")
+    return shard, shard.primary
+
+
+def _reply(fields: Fields) -> Reply:
+    return {name.encode(): str(value).encode() for name, value in fields.items()}
+
+
+@_subcommand("MASTERS", "Returns the state of the primary, in a list.", argument="")
+def sentinel_masters(session: ServerSession) -> Reply:
+    shard = _shard(session)
+    if shard.primary is None or not shard.has_address(shard.primary):
+        return []
+    return [_reply(shard.describe_primary(shard.primary))]
+
+
+@_subcommand("MASTER", "Returns the state of the primary.")
+def sentinel_master(session: ServerSession, name: bytes) -> Reply:
+    """Only an error makes node-redis ask another Sentinel, so a node that is out of touch sends one."""
+    shard, primary = _named(session, name)
+    if shard.is_down(primary) and shard.usable_sentinels < shard.quorum:
+        raise CommandError("NOQUORUM This node does not reach the majority; ask another one")
+    if not shard.has_address(primary):
+        raise CommandError("IDONTKNOW This node does not know the primary's address; ask another one")
+    return _reply(shard.describe_primary(primary))
+
+
+@_subcommand("GET-MASTER-ADDR-BY-NAME", "Returns the address of the primary.")
+def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Reply:
+    """Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
+
+    The reply is null only where the address is known to be of no use: another node has taken it, or this node
+    is the primary and cannot serve. A node that loads and knows no primary hangs up, as if it were down.
+    """
+    context = session.server.context
+    if context.config.cluster_single_shard and known_view(context) is None and session.can_wait:
+        context.drop(session)
+        return NO_REPLY
+    shard = _shard(session)
+    primary = shard.primary
+    if primary is None or name != shard.name.encode() or not shard.has_address(primary):
+        return NULL_ARRAY
+    if primary.is_myself and shard.is_down(primary):
+        return NULL_ARRAY
+    return [str(part).encode() for part in shard.address(primary)]
+
+
+@_subcommand("REPLICAS", "Returns the state of each replica.", since="5.0.0")
+def sentinel_replicas(session: ServerSession, name: bytes) -> Reply:
+    shard, primary = _named(session, name)
+    return [
+        _reply(shard.describe_replica(replica)) for replica in primary.replicas if shard.is_announced(replica)
+    ]
+
+
+@_subcommand("SLAVES", "Returns the state of each replica.", since="2.8.0")
+def sentinel_slaves(session: ServerSession, name: bytes) -> Reply:
+    return sentinel_replicas(session, name)
+
+
+@_subcommand("SENTINELS", "Returns the state of the other nodes.")
+def sentinel_sentinels(session: ServerSession, name: bytes) -> Reply:
+    shard, _ = _named(session, name)
+    return [_reply(shard.describe_sentinel(node)) for node in shard.sentinels]
+
+
+@_subcommand("MYID", "Returns this node's ID.", argument="", since="6.2.0")
+def sentinel_myid(session: ServerSession) -> Reply:
+    return _shard(session).myself.id.encode()
+
+
+@_subcommand("CKQUORUM", "Checks that enough nodes are reachable to replace the primary.")
+def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
+    shard, _ = _named(session, name)
+    usable = f"{shard.usable_sentinels} usable Sentinels."
+    if (cluster := session.server.cluster) is None:
+        raise CommandError(LOADING)
+    is_too_small = len(cluster.view.voter_ids) <= shard.quorum
+    if missing := NO_MAJORITY if is_too_small else cluster.machine.why_no_quorum():
+        raise CommandError(f"NOQUORUM {usable} {missing}")
+    return Status(f"OK {usable} Quorum and failover authorization can be reached".encode())
+
+
+@_subcommand("FAILOVER", "Makes a replica take over, without losing a write.", flags=_ADMIN)
+def sentinel_failover(session: ServerSession, name: bytes) -> Reply:
+    _, primary = _named(session, name)
+    cluster_of(session).request(ReplacePrimary(primary.id))
+    return await_failover(session.server.blocked, session)
+
+
+@_subcommand(
+    "RESET", "Returns whether the name matches, and resets nothing.", argument="pattern", flags=_ADMIN
+)
+def sentinel_reset(session: ServerSession, pattern: bytes) -> Reply:
+    """Charts send this so that Sentinel forgets removed pods. Here that would change who votes."""
+    shard = _shard(session)
+    return int(shard.primary is not None and compile_glob(pattern)(shard.name.encode()))

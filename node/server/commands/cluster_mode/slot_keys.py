@@ -1,0 +1,116 @@
+"""Delete the keys of slots: Valkey's CLUSTER FLUSHSLOT, and Redis's TRIMSLOTS.
+
+Both are propagated as DEL, which every replica and the target of a migration know. A replay skips the checks,
+because the primary has made them, and the view may be older or newer than the command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.cluster.slot_owners.handoffs import hidden_slots
+from shoal.cluster.slot_sets import ranges_of, ranges_to_bits, slots_of
+from shoal.node.commands.registry import command
+from shoal.node.commands.spec import Arg, Flag, RunsOn, block, one_of, token
+from shoal.node.dataset.algorithms.numbers import require_integer
+from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.server.commands.cluster_mode.cluster import cluster_of
+from shoal.node.server.commands.cluster_mode.cluster_slots import parse_ranges, parse_slot
+from shoal.node.server.jobs.stepping import SLICE_NS
+from shoal.node.server.server_session import ServerSession
+from shoal.node.server.state.client_state import Blocked, BlockReason
+
+KEYS_PER_DEL = 512
+_IS_MOVING = "ERR the slot {} is being migrated"
+
+
+@command(
+    "CLUSTER|FLUSHSLOT",
+    arity=-3,
+    flags=Flag.WRITE | Flag.ADMIN | Flag.NO_ASYNC_LOADING,
+    group="cluster",
+    since="9.0.0",
+    complexity="O(N) for N keys in the slot.",
+    summary="Deletes the keys that this node has in a slot.",
+    arguments=(Arg("slot", "integer"), one_of("flush-type", token("ASYNC"), token("SYNC"), optional=True)),
+    acl={"keyspace"},
+)
+def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) -> Reply:
+    """A whole database stays. Its users chose no slot, so it must not go with the keys of a hash tag."""
+    hidden = 0 if session.is_replay else hidden_slots(cluster_of(session).view)
+    slot = parse_slot(number)
+    if [option.upper() for option in options] not in ([], [b"ASYNC"], [b"SYNC"]):
+        raise CommandError("ERR syntax error")
+    _refuse_any(hidden & 1 << slot, _IS_MOVING)
+    session.propagated = []
+    for database in session.keyspace.databases:
+        while database.home_slot is None and (keys := database.drop_from_slot(slot, KEYS_PER_DEL, "del")):
+            _record(session, database.index, keys)
+    return OK
+
+
+@command(
+    "TRIMSLOTS",
+    arity=-5,
+    flags=Flag.WRITE,
+    group="server",
+    since="8.4.0",
+    complexity="O(N) for N keys in the slots.",
+    summary="Deletes the keys of slots that this node does not serve.",
+    arguments=(
+        block(
+            "ranges",
+            Arg("numranges", "integer"),
+            block("slots", Arg("startslot", "integer"), Arg("endslot", "integer"), multiple=True),
+            token="RANGES",
+        ),
+    ),
+    acl={"keyspace", "dangerous"},
+    runs_on=RunsOn.CLUSTER_PORT,
+)
+def trimslots(session: ServerSession, *args: bytes) -> Reply:
+    """No client can use these keys. So the command stops after a slice, and runs again in the next turn."""
+    view = None if session.is_replay else cluster_of(session).view
+    slots = _parse_slot_set(*args)
+    if view is not None:
+        _refuse_any(slots & view.myself.shard_primary.slot_bits, "ERR the slot {} is served by this node")
+        _refuse_any(slots & (view.importing_bits | hidden_slots(view)), _IS_MOVING)
+    session.propagated = []
+    ends_ns = session.clock_ns() + SLICE_NS
+    for _ in _trim(session, slots):
+        if session.can_wait and session.clock_ns() > ends_ns:
+            again = Blocked(BlockReason.PAUSE, session.steady_ms, [b"TRIMSLOTS", *args])
+            session.server.blocked.block(session, again)
+            return NO_REPLY
+    return OK
+
+
+def _parse_slot_set(keyword: bytes, count: bytes, *bounds: bytes) -> int:
+    if keyword.upper() != b"RANGES":
+        raise CommandError("ERR missing ranges argument")
+    if 2 * require_integer(count) != len(bounds):
+        raise CommandError("ERR invalid number of ranges")
+    slots = 0
+    for each in parse_ranges(bounds):
+        added = ranges_to_bits([(each[0], each[-1])])
+        _refuse_any(slots & added, "ERR Slot {} specified multiple times")
+        slots |= added
+    return slots
+
+
+def _refuse_any(slots: int, error: str) -> None:
+    if slots:
+        raise CommandError(error.format(next(slots_of(slots))))
+
+
+def _trim(session: ServerSession, slots: int) -> Iterator[None]:
+    for database in session.keyspace.moving_with(slots):
+        for first, last in ranges_of(database.filed_under(slots)):
+            while (slot := database.store.next_slot(first)) is not None and slot <= last:
+                _record(session, database.index, database.drop_from_slot(slot, KEYS_PER_DEL))
+                yield
+
+
+def _record(session: ServerSession, database: int, keys: Sequence[bytes]) -> None:
+    session.keyspace.changes += len(keys)
+    session.server.runner.propagation.record_deletion(database, *keys)

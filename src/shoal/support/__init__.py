@@ -1,0 +1,1 @@
+"""Helpers for the node and the tool. They import nothing else of Shoal."""

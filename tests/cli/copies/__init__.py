@@ -1,0 +1,1 @@
+"""The commands that copy, compare and check data."""

@@ -1,0 +1,1 @@
+"""`shoal up`, and the commands for its servers."""

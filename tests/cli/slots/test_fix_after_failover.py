@@ -1,0 +1,117 @@
+"""`shoal fix` after the source or target of open slots has failed, with or without a successor."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_process
+from tests.cli.slots.test_reshard import fill, keys_in_slots, read
+from tests.cli.twins import nodes_text, own_line
+from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
+
+pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
+
+SLOTS = range(4)
+KEYS = keys_in_slots(SLOTS, 6)
+
+
+@pytest.fixture
+def shards(nodes: Nodes) -> list[str]:
+    """Three primaries and a replica of each, in this order."""
+    addresses = nodes.start(6)
+    assert shoal("create", *addresses, "--replicas", "1", "--yes").status == 0
+    lines = {address: own_line(address) for address in addresses}
+    primaries = [address for address in addresses if "master" in lines[address]]
+    followers = {lines[address].split()[3]: address for address in addresses if "slave" in lines[address]}
+    for address in followers.values():  # each test decides when a replica takes over
+        ask(address, "CONFIG SET", "cluster-replica-no-failover", "yes")
+    return primaries + [followers[node_id(primary)] for primary in primaries]
+
+
+def port(address: str) -> int:
+    return int(address.rpartition(":")[2])
+
+
+def half_move(source: str, target: str, replicas: int = 1) -> None:
+    """Open the slots and move half of the keys, like an interrupted reshard."""
+    fill(source, KEYS)
+    ids = node_id(source), node_id(target)
+    for slot in SLOTS:
+        ask(target, "CLUSTER SETSLOT", slot, "IMPORTING", ids[0])
+        ask(source, "CLUSTER SETSLOT", slot, "MIGRATING", ids[1])
+    for key in KEYS[::2]:
+        ask(source, "MIGRATE", "127.0.0.1", port(target), key, 0, 5000)
+    for address in (source, target):
+        with client(address) as link:
+            link.wait(replicas, 10_000)
+
+
+def take_over(replica: str, others: Sequence[str]) -> None:
+    """Promote a replica with TAKEOVER, and wait until the other nodes know."""
+    ask(replica, "CLUSTER FAILOVER", "TAKEOVER")
+    taken = f"{node_id(replica)} "
+    for address in others:
+        eventually(
+            lambda at=address: any(  # type: ignore[misc]
+                line.startswith(taken) and "master" in line and len(line.split()) > 8
+                for line in nodes_text(at).splitlines()
+            ),
+            "the successor is known",
+        )
+
+
+def require_whole(seed: str, owner: str) -> None:
+    assert shoal("check", seed, "--search-multiple-owners").status == 0
+    assert read(owner, KEYS)
+
+
+def test_open_slots_are_repaired_after_their_source_is_failed_over(shards: list[str], nodes: Nodes) -> None:
+    source, target, third, successor = shards[:4]
+    half_move(source, target)
+    nodes.kill(port(source))
+    take_over(successor, [target, third])
+    fixed = shoal("fix", third, "--yes")
+    assert fixed.status == 0, fixed
+    owners = [address for address in (successor, target) if ask(address, "DBSIZE") == len(KEYS)]
+    assert len(owners) == 1
+    require_whole(third, owners[0])
+
+
+def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
+    source, target, third, _, successor = shards[:5]
+    half_move(source, target)
+    nodes.kill(port(target))
+    take_over(successor, [source, third])
+    fixed = shoal("fix", third, "--yes")
+    assert fixed.status == 0, fixed
+    require_whole(third, successor)
+
+
+def test_a_move_whose_target_became_a_replica_is_repaired_in_one_run(shards: list[str]) -> None:
+    source, target, third, _, successor = shards[:5]
+    half_move(source, target)
+    ask(successor, "CLUSTER FAILOVER")
+    eventually(lambda: "master" in own_line(successor), "the replica has taken over")
+    eventually(lambda: "slave" in own_line(target), "the former primary follows")
+    fixed = shoal("fix", third, "--yes")
+    assert fixed.status == 0, fixed
+    require_whole(third, successor)
+
+
+def test_only_slots_with_keys_on_a_dead_node_stay_open(cluster: list[str], nodes: Nodes) -> None:
+    (target,) = nodes.start(1)
+    assert shoal("add-node", target, cluster[0]).status == 0
+    source, third = cluster[:2]
+    half_move(source, target, replicas=0)
+    ask(third, "CLUSTER SETSLOT", 9, "IMPORTING", node_id(source))
+    nodes.kill(port(target))
+    stopped = shoal("fix", third, "--yes")
+    assert stopped.status == 1
+    assert "[ERR] Slots [0-3] stay open" in stopped.out and target in stopped.out
+    assert "[9-<-" not in own_line(third)
+    assert own_line(source).count("->-") == len(SLOTS)
+    given_up = shoal_process("fix", third, "--yes", "--fix-with-unreachable-masters")
+    assert given_up.status == 0, given_up
+    assert read(source, KEYS[1::2])

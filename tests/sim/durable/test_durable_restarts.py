@@ -1,0 +1,277 @@
+"""Durable mode: when a restarted node is complete, and how soon its shard serves again."""
+
+from copy import deepcopy
+
+import pytest
+
+from tests.sim.durable.test_durable import (
+    KEY,
+    add_replica,
+    cut_replication,
+    durable_cluster,
+    first_read,
+    send,
+    serving,
+    wait_for_members,
+)
+
+ALWAYS = {"appendonly": True, "appendfsync": "always"}
+EVERYSEC = {"appendonly": True, "appendfsync": "everysec"}
+SNAPSHOTS = {"save": ((3600, 1),)}
+
+
+def shut_down(cluster, *nodes):
+    for node in nodes:
+        node.terminate()
+    cluster.run_until(lambda: not any(node.is_alive for node in nodes), "they have stopped")
+
+
+def is_complete_after_start(cluster, node):
+    """Start the node where no other can help it."""
+    cluster.network.cut([node.host], [other.host for other in cluster.nodes])
+    node.start()
+    cluster.run(300)
+    return node.cluster.machine.terms.is_complete
+
+
+def data_files(node):
+    return {name: deepcopy(file) for name, file in node.storage.files.items() if "nodes.conf" not in name}
+
+
+@pytest.mark.parametrize(
+    ("directives", "is_clean"), [(ALWAYS, False), (ALWAYS, True), (EVERYSEC, True), (SNAPSHOTS, True)]
+)
+def test_two_of_three_nodes_serve_after_a_restart_with_all_their_writes(directives, is_clean):
+    cluster, primary, replica, lost = durable_cluster(**directives)
+    lost.kill()
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    if is_clean:
+        shut_down(cluster, replica, primary)
+    for node in (replica, primary):
+        if not is_clean:
+            node.kill(loses_power=True)
+    primary.start()
+    replica.start()
+    assert first_read(cluster) == "confirmed"
+
+
+@pytest.mark.parametrize("appendfsync", ["everysec", "no"])
+def test_two_of_three_nodes_serve_after_their_processes_were_killed(appendfsync):
+    cluster, primary, replica, lost = durable_cluster(appendonly=True, appendfsync=appendfsync)
+    lost.kill()
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    for _ in range(2):
+        primary.kill()
+        replica.kill()
+        primary.start()
+        replica.start()
+        assert first_read(cluster) == "confirmed"
+
+
+@pytest.mark.parametrize("role", [0, 1])
+@pytest.mark.parametrize("loses_power", [False, True])
+def test_an_aof_without_fsyncs_counts_until_the_machine_restarts(role, loses_power):
+    cluster, *nodes = durable_cluster(1, **EVERYSEC)
+    cluster.ask(nodes[0], "SET", KEY, "confirmed")
+    cluster.run(3000)
+    nodes[role].storage.sync_names()
+    nodes[role].kill(loses_power=loses_power)
+    assert is_complete_after_start(cluster, nodes[role]) != loses_power
+
+
+def fill_disk(cluster, node):
+    node.storage.free_bytes = 0
+
+
+def turn_aof_off(cluster, node):
+    cluster.ask(node, "CONFIG", "SET", "appendonly", "no")
+
+
+def delay_fsync(cluster, node):
+    node.storage.latency_ms = 10_000
+    cluster.ask(cluster.nodes[0], "SET", KEY, "starts an fsync")
+    cluster.run(2100)
+
+
+@pytest.mark.parametrize("role", [0, 1])
+@pytest.mark.parametrize("fault", [fill_disk, turn_aof_off, delay_fsync])
+def test_a_killed_node_is_not_complete_if_a_write_was_only_in_its_memory(fault, role):
+    cluster, *nodes = durable_cluster(1, **EVERYSEC)
+    fault(cluster, nodes[role])
+    assert cluster.ask(nodes[0], "SET", KEY, "confirmed") == "OK"
+    nodes[role].kill()
+    nodes[role].storage.free_bytes, nodes[role].storage.latency_ms = None, 2
+    assert not is_complete_after_start(cluster, nodes[role])
+
+
+def replace_lost_replica(**directives):
+    cluster, primary, replica, lost = durable_cluster(**directives)
+    lost.kill(loses_power=True)
+    members = [primary, replica, add_replica(cluster, primary)]
+    wait_for_members(cluster, members)
+    return cluster, members, lost
+
+
+def test_a_replaced_node_does_not_block_a_restart_after_a_power_failure():
+    cluster, members, _ = replace_lost_replica(**EVERYSEC)
+    cluster.ask(members[0], "SET", KEY, "confirmed")
+    cluster.run(2000)
+    for node in members:
+        node.kill(loses_power=True)
+    for node in members:
+        node.start()
+    assert first_read(cluster) == "confirmed"
+
+
+def test_a_replaced_node_counts_again_when_it_returns():
+    cluster, members, returned = replace_lost_replica(**SNAPSHOTS)
+    for node in members:
+        cluster.ask(node, "SAVE")
+    returned.start()
+    wait_for_members(cluster, [*members, returned])
+    cluster.ask(members[0], "SET", KEY, "only in its snapshot")
+    cluster.run(100)
+    cluster.ask(returned, "SAVE")
+    for node in (*members, returned):
+        node.kill(loses_power=True)
+    for _ in range(2):
+        for node in members:
+            node.start()
+        cluster.run(5000)
+        assert serving(cluster) == []
+        for node in members:
+            node.kill()
+    for node in (*members, returned):
+        node.start()
+    assert first_read(cluster) == "only in its snapshot"
+
+
+def test_a_replica_that_saves_under_load_is_complete():
+    cluster, primary, replica, _ = durable_cluster(rdb_key_save_delay=1000, **SNAPSHOTS)
+    cluster.ask_all(primary, [("SET", f"{{{KEY}}}{number}", "x") for number in range(50)])
+    writer = cluster.connect(primary)
+    replica.terminate()
+    cluster.run_until(lambda: writer.send(("INCR", KEY)) or not replica.is_alive, "it stops", every_ms=1)
+    assert is_complete_after_start(cluster, replica)
+
+
+@pytest.mark.parametrize("role", [0, 1])
+@pytest.mark.parametrize(
+    "change",
+    [("appendfsync", "everysec"), ("appendonly", "no"), ("no-appendfsync-on-rewrite", "yes")],
+    ids=lambda change: change[0],
+)
+def test_a_node_whose_aof_may_lack_writes_is_not_complete_after_a_crash(change, role):
+    cluster, *nodes = durable_cluster(1, **ALWAYS)
+    cluster.ask(nodes[role], "CONFIG", "SET", *change)
+    cluster.ask(nodes[0], "SET", KEY, "confirmed")
+    nodes[role].kill(loses_power=True)
+    assert not is_complete_after_start(cluster, nodes[role])
+
+
+@pytest.mark.parametrize("role", [0, 1])
+def test_nothing_is_confirmed_while_nodes_conf_vouches_for_an_aof_that_is_off(role):
+    cluster, *nodes = durable_cluster(1, **ALWAYS)
+    cluster.run(1500)
+    nodes[role].nodes_conf.error = OSError("Input/output error")
+    cluster.ask(nodes[role], "CONFIG", "SET", "appendonly", "no")
+    writer = send(cluster, nodes[0], ("SET", KEY, "x"))
+    assert writer.replies == []
+    nodes[role].nodes_conf.error = None
+    cluster.run_until(lambda: writer.replies == ["OK"], "the write is confirmed")
+
+
+@pytest.mark.parametrize(("directives", "is_clean"), [(ALWAYS, False), (EVERYSEC, False), (EVERYSEC, True)])
+def test_a_node_with_older_data_files_is_not_complete(directives, is_clean):
+    cluster, primary, replica = durable_cluster(1, **directives)
+    old = data_files(replica)
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    if is_clean:
+        shut_down(cluster, replica)
+    else:
+        cluster.run(1500)
+        replica.kill()
+    replica.storage.files = {
+        name: file for name, file in replica.storage.files.items() if "nodes.conf" in name
+    } | old
+    assert not is_complete_after_start(cluster, replica)
+
+
+def test_a_snapshot_does_not_stand_in_for_the_aof():
+    cluster, primary, replica = durable_cluster(1, **ALWAYS)
+    cluster.ask(replica, "SAVE")
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    replica.kill()
+    replica._directives["appendonly"] = False
+    assert not is_complete_after_start(cluster, replica)
+
+
+def test_a_clean_shutdown_counts_for_one_start():
+    cluster, primary, replica = durable_cluster(1, **SNAPSHOTS)
+    shut_down(cluster, replica)
+    replica.start()
+    cluster.run(1000)
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    replica.kill(loses_power=True)
+    assert not is_complete_after_start(cluster, replica)
+
+
+def test_a_shard_that_starts_before_the_voters_serves_soon_after_them():
+    cluster, primary, replica = durable_cluster(1, cluster_node_timeout=15000, **SNAPSHOTS)
+    others = [node for node in cluster.nodes if node not in (primary, replica)]
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    shut_down(cluster, *others)
+    primary.kill()
+    shut_down(cluster, replica)
+    primary.start()
+    replica.start()
+    cluster.run(2000)
+    for node in others:
+        node.start()
+    cluster.run(8000)
+    assert serving(cluster) == ["confirmed"]
+
+
+def test_a_full_sync_that_writes_wait_for_is_not_delayed():
+    cluster, primary, ahead, behind = durable_cluster(repl_backlog_size=16384)
+    cluster.ask(ahead, "CONFIG", "SET", "repl-diskless-sync-delay", 30)
+    cut_replication(cluster, primary, behind)
+    for _ in range(5):
+        cluster.ask(primary, "SET", KEY, "x" * 50_000)
+    primary.kill(loses_power=True)
+    cluster.run_until(lambda: ahead.server.is_primary, "a failover")
+    cluster.run(1500)
+    assert send(cluster, ahead, ("SET", KEY, "x")).replies == ["OK"]
+
+
+# --- TAKEOVER ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("others", [(), (0, 0)])
+def test_takeover_on_a_lagging_replica_loses_nothing_that_another_one_has(others):
+    cluster, primary, behind, _ = durable_cluster(others=others)
+    cut_replication(cluster, primary, behind)
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    primary.kill(loses_power=True)
+    cluster.ask(behind, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert first_read(cluster) == "confirmed"
+
+
+def test_complete_nodes_that_return_after_a_takeover_follow_it():
+    cluster, primary, survivor, other = durable_cluster(**ALWAYS)
+    primary.kill(loses_power=True)
+    other.kill(loses_power=True)
+    cluster.ask(survivor, "CLUSTER", "FAILOVER", "TAKEOVER")
+    new = cluster.add_node("10.0.9.9")
+    cluster.ask(new, "CLUSTER", "MEET", *survivor.address)
+    cluster.run_until(lambda: survivor.id in new.view.nodes, "the nodes meet")
+    cluster.ask(new, "CLUSTER", "REPLICATE", survivor.id)
+    wait_for_members(cluster, [survivor, new])
+    cluster.ask(survivor, "SET", KEY, "confirmed")
+    cluster.network.cut([primary.host, other.host], [n.host for n in cluster.alive])
+    primary.start()
+    other.start()
+    cluster.run(3000)
+    cluster.network.heal()
+    cluster.run_until(cluster.is_settled, "they follow")
+    assert first_read(cluster) == "confirmed"
