@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 if IS_COMPILED:
     from shoal.node.persistence.native.rdb_batches import encode_each as _encode_each
-    from shoal.node.persistence.native.rdb_batches import encode_scored
+    from shoal.node.persistence.native.rdb_batches import encode_expiring, encode_scored
 else:
     _encode_each = map
 
@@ -135,27 +135,21 @@ def _array_commands(key: bytes, value: ArrayValue) -> Iterator[Command]:
 def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
     if not (isinstance(value, ExpiringHash) and value.expiries.at):
         return _counted(rdb.HASH, value, _encode_each(dialect.string, value.flattened()))
+    fields = encode_expiring(dialect, value) if IS_COMPILED else _expiring_fields(dialect, value)
     if dialect.for_valkey:
-        kind = rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET
-        return _counted(kind, value, _expiring_fields_for_valkey(value, dialect.string))
-    return rdb.EXPIRING_HASH, _expiring_hash(value, dialect.string)
-
-
-def _expiring_hash(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """Encode the earliest expiry, the size, then the fields with 1 + their relative expiry (0: none)."""
-    at = value.expiries.at
+        return _counted(rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET, value, fields)
     earliest = value.expiries.next_ms() or 0
-    yield earliest.to_bytes(8, "little") + encode_length(len(value))
-    for field, content in value.items():
-        expiry = encode_length(at.get(field, earliest - 1) - earliest + 1)
-        yield expiry + string(field) + string(content)
+    return rdb.EXPIRING_HASH, chain((earliest.to_bytes(8, "little") + encode_length(len(value)),), fields)
 
 
-def _expiring_fields_for_valkey(value: ExpiringHash, string: StringEncoder) -> Iterator[bytes]:
-    """Encode each field, value and eight-byte expiry (-1: none)."""
-    at = value.expiries.at
+def _expiring_fields(dialect: Dialect, value: ExpiringHash) -> Iterator[bytes]:
+    """Valkey's expiry has eight bytes (-1: none). Redis's is 1 + its distance from the earliest (0: none)."""
+    string, at, earliest = dialect.string, value.expiries.at, value.expiries.next_ms() or 0
     for field, content in value.items():
-        yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)
+        if dialect.for_valkey:
+            yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)
+        else:
+            yield encode_length(at.get(field, earliest - 1) - earliest + 1) + string(field) + string(content)
 
 
 def _hash_commands(key: bytes, value: HashValue) -> Iterator[Command]:

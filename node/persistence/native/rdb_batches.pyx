@@ -201,12 +201,23 @@ cdef int _write_field(Text field, Text content, void* out) except -1:
 
 cdef int _write_expiring_field(Text field, Text content, void* context) except -1:
     cdef _Output out = <_Output>context
-    cdef int64_t at_ms = expiry_table.find(out.expiries, field.slice)
+    _write_with_expiry(out, field.slice, content.slice, expiry_table.find(out.expiries, field.slice))
+
+
+cdef int _write_with_expiry(_Output out, Slice field, Slice content, int64_t at_ms) except -1:
     if not out.for_valkey:
-        _write_length(&out.buffer, 0 if at_ms == NO_TIME else <uint64_t>(at_ms - out.earliest_ms) + 1)
-    _write_field(field, content, context)
+        _write_expiry(out, at_ms)
+    _write_string(out, field)
+    _write_string(out, content)
+    if out.for_valkey:
+        _write_expiry(out, at_ms)
+
+
+cdef int _write_expiry(_Output out, int64_t at_ms) except -1:
     if out.for_valkey:
         _write_64_bits(&out.buffer, -1 if at_ms == NO_TIME else at_ms)
+    else:
+        _write_length(&out.buffer, 0 if at_ms == NO_TIME else <uint64_t>(at_ms - out.earliest_ms) + 1)
 
 
 cdef int _write_tree(_Output out, const Tree* tree, bint has_scores) except -1:
@@ -304,6 +315,24 @@ def encode_scored(encoder, SortedSet value not None, /):
         else:
             _write_score(&out.buffer, item.key)
             yield encoder(text_of(&item)) + to_bytes(contents(&out.buffer))
+
+
+def encode_expiring(dialect, ExpiringHash value not None, /):
+    """Yield each field with its value and its expiry."""
+    cdef _Output out = _output_for(dialect)
+    cdef bytes field, content
+    cdef int64_t at_ms
+    out.earliest_ms = expiry_table.earliest(&value.times)
+    for field, content in value.items():
+        at_ms = expiry_table.find(&value.times, slice_of(field))
+        out.buffer.size = 0
+        if len(field) < SHORT_BYTES and len(content) < SHORT_BYTES:
+            _write_with_expiry(out, slice_of(field), slice_of(content), at_ms)
+            yield to_bytes(contents(&out.buffer))
+        else:
+            _write_expiry(out, at_ms)
+            expiry, texts = to_bytes(contents(&out.buffer)), (dialect.string(field), dialect.string(content))
+            yield b"".join((*texts, expiry) if out.for_valkey else (expiry, *texts))
 
 
 def encode_each(encoder, strings, /):

@@ -73,6 +73,18 @@ def test_extreme_times_and_the_members_of_a_large_sorted_set_have_the_same_bytes
     assert list(map(encodings, values)) == expected
 
 
+def test_a_large_hash_with_expiries_has_the_same_bytes_and_runs_no_python_for_each_field():
+    texts = [b"t" * size for size in (*range(300), 1023, 1024, 16384, 1 << 20)]
+    value = hash_of([text for pair in zip(texts, reversed(texts), strict=True) for text in pair]).expiring()
+    for fields in (texts[::2], texts):
+        for field in fields:
+            value.expiries.set(field, 7 + len(field) ** 3)
+        with only_codecs():
+            expected = encodings(value)
+        with patch.object(codecs, "_expiring_fields", None):
+            assert encodings(value) == expected
+
+
 def test_a_snapshot_of_small_values_runs_no_python_for_each_key():
     world = World()
     lines = "HSET h a 1; HSETEX e EX 9 FIELDS 1 a 1; SADD s a; ZADD z 1 a; RPUSH l a; XADD x * a 1"
