@@ -96,22 +96,24 @@ class Database(StoredKeys):
 
     def expire_due(self, limit: int) -> int:
         """Delete up to `limit` expired keys and return how many. Only a primary calls this."""
-        if not self._needs_expired_keys:
-            expired = self.store.remove_due(self.keyspace.now_ms, limit)
-            self.keyspace.expired += expired
-            return expired
-        for expired in range(limit):
-            found = self.store.next_expiry(self.keyspace.now_ms)
-            if found is None:
-                return expired
-            self._expire(found[1])
-        return limit
+        keyspace, left = self.keyspace, limit
+        if self.store.next_expiry(keyspace.now_ms) is None:
+            return 0
+        is_reported, filters = self._reports_expired_keys, self.indexes.filters
+        while left and (found := self.store.next_expiry(keyspace.now_ms)):
+            if not is_reported and (removed := self.store.remove_due(keyspace.now_ms, left, filters)):
+                keyspace.expired += removed
+                left -= removed
+            else:
+                self._expire(found[1])
+                left -= 1
+        return limit - left
 
     @property
-    def _needs_expired_keys(self) -> bool:
-        """Whether anything but the store has to learn which keys expire."""
+    def _reports_expired_keys(self) -> bool:
+        """Whether anything but the store and the indexes has to learn which keys expire."""
         keyspace = self.keyspace
-        if self.watchers or self.indexes.filters or keyspace.snapshots:
+        if self.watchers or keyspace.snapshots:
             return True
         return any(observer.wants_expired_keys() for observer in keyspace.observers.of[Change.EXPIRED])
 
@@ -152,7 +154,7 @@ class Database(StoredKeys):
 
     def evict(self, keys: list[bytes], wanted_bytes: int) -> int:
         """`drop` leading keys until they have freed this much. Returns how many."""
-        if not self._needs_dropped_keys:
+        if not (self._reports_dropped_keys or self._may_index_any(keys)):
             return self.store.remove_some(keys, wanted_bytes)
         left_bytes = self.data_bytes - wanted_bytes
         for done, key in enumerate(keys):

@@ -124,15 +124,23 @@ cdef class KeyStore:
         self.report_bytes()
         return done
 
-    def remove_due(self, int64_t until_ms, Py_ssize_t limit, /):
+    def remove_due(self, int64_t until_ms, Py_ssize_t limit, tuple kept not None=(), /):
         cdef Py_ssize_t done = 0
         cdef Slot* slot
         cdef Place place
+        cdef Entry* entry
+        cdef object kind, allowed = None
         while done < limit and self.table.schedule.size:
             slot = scheduled_slot(timer_at(&self.table.schedule, 0))
             if timer_at(&slot.expiries, 0).at_ms > until_ms:
                 break
-            locate(&self.table, key_of(entry_of(timer_at(&slot.expiries, 0))), slot.number, &place)
+            entry = entry_of(timer_at(&slot.expiries, 0))
+            kind = type(value_of(entry)) if kept and entry.has_object else bytes
+            if kept and kind is not allowed:
+                if any([keys.has_class(kind) for keys in kept]):
+                    break
+                allowed = kind
+            locate(&self.table, key_of(entry), slot.number, &place)
             key_table.remove(&self.table, &place)
             done += 1
         self.report_bytes()

@@ -26,6 +26,7 @@ from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.lfu import IDLE_BITS, MAX_COUNT, NEW, LfuSettings
 from shoal.node.dataset.structures.table import Table
+from shoal.node.dataset.subscriptions import KeyFilter
 from shoal.node.dataset.types.values import Value
 
 # All empty slots and groups share these. They must stay empty.
@@ -122,10 +123,15 @@ class KeyStore:
             if not self._access_times[group]:
                 self._access_times[group] = self._frequencies[group] = _NO_NUMBERS
 
-    def remove_due(self, until_ms: int, limit: int, /) -> int:
-        """`remove` up to `limit` keys that expire up to `until_ms`, the earliest first. Returns how many."""
+    def remove_due(self, until_ms: int, limit: int, kept: tuple[KeyFilter, ...] = (), /) -> int:
+        """`remove` up to `limit` keys that expire up to `until_ms`, the earliest first. Returns how many.
+
+        It stops at a value whose class is in one of the filters.
+        """
         for done in range(limit):
             if (found := self.next_expiry(until_ms)) is None:
+                return done
+            if kept and any(keys.has_value(self.get(found[1])) for keys in kept):
                 return done
             self.remove(found[1])
         return limit
