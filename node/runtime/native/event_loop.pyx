@@ -60,7 +60,7 @@ cdef enum:
 cdef class EventLoop:
     """The compiled counterpart of `Reactor.turn` and the loop around it."""
 
-    cdef object _reactor, _server, _first_expiry_ms
+    cdef object _reactor, _server, _expiry
     cdef NativeInput _input
     cdef QuickWrites _quick_writes
     cdef QuickStream _quick_stream
@@ -91,7 +91,7 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._callbacks, self._first_expiry_ms = reactor.callbacks, reactor.server.active_expiry.latest_ms
+        self._callbacks, self._expiry = reactor.callbacks, reactor.server.active_expiry
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
         self._quick_stream = QuickStream(reactor.server, reactor.node, native_input.dispatcher)
         self._acceptor, self._closing = Acceptor(reactor), reactor.server.closing
@@ -100,7 +100,7 @@ cdef class EventLoop:
             native_input.dispatcher.timing.compiled_clock = _steady_ns
 
     def serve(self, double seconds, bint lingers, others):
-        """Run turns until the `OtherTasks` are due, or all is quiet. Return whether to linger next time.
+        """Run turns until the `OtherTasks` are due. Return whether to linger next time.
 
         While clients are busy, they and the jobs are checked only at intervals of `seconds`.
         """
@@ -118,10 +118,12 @@ cdef class EventLoop:
                 count = self._poller.collect()
             began_ns = _steady_ns()
             if not count and not self._wants_turn and (job_ns := self._until_job_ns(began_ns)):
-                free_ns = min(self._free_ns(others, began_ns), job_ns)
-                if not (free_ns and self._poller.sleep(others.wakeup_fd, free_ns)):
+                free_ns = self._free_ns(others, began_ns)
+                if not (free_ns and self._poller.sleep(others.wakeup_fd, min(free_ns, job_ns))):
                     lingers = False
-                    break
+                    if free_ns <= job_ns or is_readable(others.wakeup_fd):
+                        break
+                    continue  # a job needs no pass through trio
                 now_ns = _steady_ns()
                 lingers, check_at_ns = now_ns - began_ns < LINGER_NS, now_ns + interval_ns
                 continue
@@ -153,7 +155,8 @@ cdef class EventLoop:
         """
         cdef bint must_ask = self._asked_at_ns == UNKNOWN or now_ns >= self._job_at_ns
         if not must_ask and now_ns >= self._asked_at_ns + EXPIRE_EVERY_NS // 2:
-            must_ask = self._first_expiry_ms() <= (self._job_at_ns + self._steady_ahead_ns) // 1_000_000
+            cycle_ms = max(self._expiry.next_ms, self._expiry.latest_ms()) + 1  # as in `ms_until_job`
+            must_ask = cycle_ms < (self._job_at_ns + self._steady_ahead_ns) // 1_000_000
             self._asked_at_ns = now_ns
         if must_ask:
             self._job_at_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000

@@ -152,3 +152,15 @@ def test_quick_turns_end_for_a_job_that_one_of_them_has_made_due(node, command):
         while node.reactor.epoll.poll(0):
             node.reactor._event_loop.serve(0, False, SimpleNamespace(idle_seconds=lambda: 60, wakeup_fd=-1))
     assert pending == [0] and server.statistics.commands == node.persisted + 1
+
+
+def test_a_job_that_becomes_due_during_a_sleep_runs_without_a_return_to_trio(node):
+    server = node.server
+
+    def idle_seconds():
+        return 60 if len(server.blocked) else 0
+
+    node.client.send(b"BLPOP list 0.03\r\n")
+    node.reactor._event_loop.serve(0, False, SimpleNamespace(idle_seconds=idle_seconds, wakeup_fd=-1))
+    node.read_replies()
+    assert node.replies == b"*-1\r\n"
