@@ -1,4 +1,4 @@
-"""`python -m tests.bench.aggregations`: the CPU time of FT.AGGREGATE, as multiples of Redis Stack's.
+"""`python -m tests.bench.aggregations`: the CPU time of FT.AGGREGATE, as multiples of Redis's.
 
 Each query matches all documents. `city` and `price` are SORTABLE, and `kind` must be read from the documents.
 """
@@ -37,7 +37,7 @@ def main() -> int:
     parser.add_argument("--documents", type=int, default=100_000)
     parser.add_argument("--queries", type=int, default=20)
     options, misses = parser.parse_args(), list[str]()
-    print("| Case | Shoal | Redis Stack | Ratio |\n|---|--:|--:|--:|")
+    print("| Case | Shoal | Redis 8.8 | Ratio |\n|---|--:|--:|--:|")
     with race(misses) as contest:
         contest.send(f"FT.CREATE i SCHEMA {SCHEMA}")
         contest.writes("HSET", lambda: documents(options.documents), options.documents)

@@ -10,7 +10,7 @@ import sys
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import NEWEST_SERVERS
-from tests.bench.workloads import REFERENCE, measure
+from tests.bench.workloads import measure
 from tests.bench.workloads_traffic import ALL_FEATURES
 
 TARGET = 1.0
@@ -21,7 +21,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5, help="after one that warms up")
     parser.add_argument("--steps", type=int, help="for each client in each round")
     options = parse_options(parser)
-    table = Table("CPU µs per step", options.servers, ".1f", reference=REFERENCE)
+    table = Table("CPU µs per step", options.servers, ".1f")
     for name in options.cases:
         table.add(name, measure(ALL_FEATURES[name], options), at_most=TARGET)
     return exit_status(table)

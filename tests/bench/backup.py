@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.peers import REDIS7_SERVER
+from tests.peers import REDIS88_SERVER
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import Node, connect, running_cluster
 
@@ -20,8 +20,8 @@ KEYS = (b"b", b"c", b"a")
 """One for each of three shards."""
 CASES = {
     "Shoal": (SHOAL, ()),
-    "Redis 7.0, repl-diskless-sync-delay 0": ((str(REDIS7_SERVER),), ("--repl-diskless-sync-delay", "0")),
-    "Redis 7.0, repl-diskless-sync-delay 5": ((str(REDIS7_SERVER),), ("--repl-diskless-sync-delay", "5")),
+    "Redis 8.8, repl-diskless-sync-delay 0": ((str(REDIS88_SERVER),), ("--repl-diskless-sync-delay", "0")),
+    "Redis 8.8, repl-diskless-sync-delay 5": ((str(REDIS88_SERVER),), ("--repl-diskless-sync-delay", "5")),
 }
 
 

@@ -25,6 +25,7 @@ from tests.bench.servers import (
     CLUSTER_MODE,
     NO_SYNC_DELAY,
     RANDOM_KEY,
+    REFERENCE,
     VALUE,
     Server,
     all_started,
@@ -38,7 +39,6 @@ from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import wait_until
 
 KEYS = 100_000
-REFERENCE = "redis88"
 MIN_THROUGHPUT, MAX_CPU = 0.8, 1.2
 """Multiples of the default mode's throughput with fifty clients, and of Redis's CPU time with WAIT."""
 LONE_CLIENT_SHARE = 10
@@ -85,7 +85,7 @@ def compare_with_default(default: Server, durable: Server, options: Namespace) -
 
 def compare_with_wait(shards: Mapping[str, Server], durable: Server, options: Namespace) -> Table:
     """WAIT shares a packet with its SET, which is its cheapest use."""
-    table = Table("The primary's CPU µs per confirmed SET", options.servers, ".1f", reference=REFERENCE)
+    table = Table("The primary's CPU µs per confirmed SET", options.servers, ".1f")
     for clients, requests in ((50, options.requests), (1, options.requests // LONE_CLIENT_SHARE)):
         rounds: dict[str, list[float]] = {name: [] for name in (*shards, "durable")}
         rates: dict[str, list[float]] = {name: [] for name in rounds}

@@ -19,8 +19,8 @@ from typing import NamedTuple
 from tests.bench import libraries, workloads
 from tests.bench.libraries_users import USERS
 from tests.bench.report import Table, exit_status, geometric_means
-from tests.bench.servers import Server, all_started
-from tests.bench.workloads import REFERENCE, next_wave
+from tests.bench.servers import REFERENCE, Server, all_started
+from tests.bench.workloads import next_wave
 from tests.bench.workloads_traffic import VALUE, WORKLOADS, Workload, key
 from tests.ports import free_port
 from tests.processes.nodes import ask, running_cluster
@@ -57,7 +57,7 @@ def main() -> int:
     options = parser.parse_args()
     with all_started([REFERENCE]) as others, ExitStack() as stack:
         servers = {"shoal": start_cluster(stack), **others}
-        table, costs = Table("CPU µs per step or job", list(servers), ".1f", reference=REFERENCE), []
+        table, costs = Table("CPU µs per step or job", list(servers), ".1f"), []
         for name in filter(CASES.__contains__, options.cases):
             costs.append(
                 measure({side: (each, CASES[name]) for side, each in servers.items()}, options.rounds)

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.json`: the CPU time and memory of JSON documents, compared with Redis Stack."""
+"""`python -m tests.bench.json`: the CPU time and memory of JSON documents, compared with Redis."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import psutil
 
 from tests.bench.load import Case, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import RANDOM_KEY, Server, all_started, connected, send_all
+from tests.bench.servers import RANDOM_KEY, REFERENCE, Server, all_started_with_modules, connected, send_all
 
 KEYS, ROUNDS = 1000, 3
 TARGET = 1.5
@@ -71,7 +71,7 @@ SHAPES: dict[str, tuple[int, Callable[[Random], object]]] = {
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", "stack74"), cases=("cpu", "memory"))
+    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=("cpu", "memory"))
     parser.add_argument("--requests", type=int, default=40_000)
     options = parse_options(parser)
     tables = []
@@ -89,8 +89,8 @@ def store(server: Server, texts: list[str], first: int = 0) -> None:
 
 
 def cpu_times(names: list[str], requests: int) -> Table:
-    table = Table("CPU microseconds, 16 in flight", names, reference="stack74")
-    with all_started(names) as servers:
+    table = Table("CPU microseconds, 16 in flight", names)
+    with all_started_with_modules(names) as servers:
         for label, (text, *command) in (COMMANDS | WITHOUT_TARGET).items():
             is_slow = label.endswith(", 9 KB") and "member" not in label
             count = requests // (20 if is_slow else 1 if label in COMMANDS else 4)
@@ -107,9 +107,9 @@ def cpu_times(names: list[str], requests: int) -> Table:
 
 def memory(names: list[str]) -> Table:
     """The growth of the resident size, after a first tenth has paid for code and buffers."""
-    table = Table("Resident bytes per document", names, ",.0f", reference="stack74")
+    table = Table("Resident bytes per document", names, ",.0f")
     rng, first = Random(1), 0
-    with all_started(names) as servers:
+    with all_started_with_modules(names) as servers:
         for label, (count, make) in SHAPES.items():
             texts, figures = [json.dumps(make(rng)) for _ in range(count + count // 10)], {}
             for name, server in servers.items():

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.large_index`: builds, reloads, searches and drops one index, beside Redis Stack.
+"""`python -m tests.bench.large_index`: builds, reloads, searches and drops one index, beside Redis.
 
 A document has words from a Zipf distribution, two tags and a number. Times are the servers' CPU time.
 A pause is the most of it that Shoal spends while another client waits for PING.
@@ -22,7 +22,7 @@ import hiredis
 from tests.bench.load import own_cpu_seconds
 from tests.bench.search import VOCABULARY, Command, Race, search
 from tests.bench.servers import SHOAL, Server, connected, read_reply, send_all, started
-from tests.peers import STACK74_SERVER
+from tests.peers import STACK88_SERVER
 
 CREATE = "FT.CREATE i PREFIX 1 doc: SCHEMA body TEXT city TAG SORTABLE user TAG price NUMERIC SORTABLE"
 INDEXING_TARGET, SLOP_TARGET, PAUSE_TARGET_MS = 1.5, 3, 50
@@ -78,7 +78,7 @@ def pauses(contest: Race, name: str) -> Iterator[None]:
 @contextmanager
 def race_in(folders: list[str], misses: list[str]) -> Iterator[Race]:
     with ExitStack() as stack:
-        programs = zip((SHOAL, (str(STACK74_SERVER),)), folders, strict=True)
+        programs = zip((SHOAL, (str(STACK88_SERVER),)), folders, strict=True)
         contest = Race(
             [stack.enter_context(started(each, "--dir", at, patience=3600)) for each, at in programs]
         )
@@ -113,7 +113,7 @@ def main() -> int:
     options, misses, rng = parser.parse_args(), list[str](), Random(1)
     count, endings = options.documents, ["", "", "", "s", "ing", "ed"]
     words = ["".join(rng.choices("bcdfghklmnoprtuaei", k=6)) + rng.choice(endings) for _ in range(VOCABULARY)]
-    print("| Case | Shoal | Redis Stack | Ratio |\n|---|--:|--:|--:|")
+    print("| Case | Shoal | Redis 8.8 | Ratio |\n|---|--:|--:|--:|")
     with tempfile.TemporaryDirectory() as first, tempfile.TemporaryDirectory() as second:
         with race_in([first, second], misses) as contest:
             contest.send(CREATE)

@@ -17,7 +17,6 @@ from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import NEWEST_SERVERS, Server, all_started
 
-REFERENCE = "redis88"
 TARGET = 1.05
 """The maximum CPU time per job or request, as a multiple of that of Redis 8.8."""
 
@@ -46,7 +45,7 @@ def main() -> int:
     options = parse_options(parser)
     if missing := [library for library in options.cases if find_spec(library) is None]:
         parser.error(f"not installed: {', '.join(missing)}")
-    table = Table("CPU µs per job", options.servers, ".0f", reference=REFERENCE)
+    table = Table("CPU µs per job", options.servers, ".0f")
     for library in options.cases:
         with all_started(options.servers) as servers:
             table.add(library, measure(library, servers, options.rounds, options.jobs), at_most=TARGET)

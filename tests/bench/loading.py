@@ -19,7 +19,6 @@ from tests.bench.report import Table, argument_parser, exit_status, parse_option
 from tests.bench.servers import NEWEST_SERVERS, PROGRAMS, connected, send_all, started
 from tests.processes.nodes import ask
 
-REFERENCE = "redis88"
 WORDS = [
     "the",
     "of",
@@ -114,7 +113,7 @@ def main() -> int:
     parser.add_argument("--size", type=int, default=200_000, help="about as many strings or elements")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
-    table = Table("CPU ms to load", options.servers, ".0f", reference=REFERENCE)
+    table = Table("CPU ms to load", options.servers, ".0f")
     for case in options.cases:
         commands = list(DATASETS[case](Random(1), options.size))
         figures = {name: loading_ms(name, commands, options.rounds) for name in options.servers}

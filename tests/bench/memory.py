@@ -1,8 +1,7 @@
 """`python -m tests.bench.memory`: the memory for a million elements of each data type.
 
 The targets apply to the growth of `used_memory`. Shoal counts that figure itself, so it is checked against
-its allocators' report. Resident memory is a further cross-check. The servers are standalone, because
-Redis 7.0 needs more memory per key in cluster mode.
+its allocators' report. Resident memory is a further cross-check. The servers are standalone.
 """
 
 from __future__ import annotations

@@ -13,9 +13,9 @@ import psutil
 
 from tests.bench.load import Case, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import Server, all_started, connected, send_all
+from tests.bench.servers import REFERENCE, Server, all_started_with_modules, connected, send_all
 
-REFERENCE, TARGET = "stack74", 1.5
+TARGET = 1.5
 ITEM = "item:__rand_int__"
 
 CREATE = (
@@ -78,16 +78,16 @@ def main() -> int:
     parser.add_argument("--requests", type=int, default=80_000, help="in each round")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
-    tables = [Table("CPU µs per command", options.servers, reference=REFERENCE)]
-    with all_started(options.servers) as servers:
+    tables = [Table("CPU µs per command", options.servers)]
+    with all_started_with_modules(options.servers) as servers:
         for server in servers.values():
             send(server, CREATE)
         for command in (case for case in options.cases if case in COMMANDS):
             costs = cpu_us(servers, command, options.requests, options.rounds)
             tables[0].add(command, costs, at_most=TARGET if command in WITH_TARGET else None)
     if "memory" in options.cases:
-        tables.append(Table("Bytes per key", options.servers, ",.0f", reference=REFERENCE))
-        with all_started(options.servers) as servers:
+        tables.append(Table("Bytes per key", options.servers, ",.0f"))
+        with all_started_with_modules(options.servers) as servers:
             for label, value in VALUES.items():
                 sizes = {name: bytes_per_key(server, *value) for name, server in servers.items()}
                 tables[1].add(label, sizes, at_most=TARGET)

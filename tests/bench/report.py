@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import geometric_mean
 
 from shoal.node.implementation import IS_COMPILED
-from tests.bench.servers import PROGRAMS, USUAL_SERVERS
+from tests.bench.servers import PROGRAMS, REFERENCE, USUAL_SERVERS
 
 
 def argument_parser(
@@ -46,7 +46,7 @@ class Table:
         servers: Sequence[str],
         number_format: str = ".2f",
         *,
-        reference: str | None = "redis88",
+        reference: str | None = REFERENCE,
     ) -> None:
         self.missed: list[str] = []
         self._title = title

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.search`: the CPU time and memory of search, as multiples of Redis Stack's.
+"""`python -m tests.bench.search`: the CPU time and memory of search, as multiples of Redis's.
 
 Both servers get the same documents and the same queries, which do not repeat. A document has 30 words from a
 Zipf distribution, three tags and two numbers. Vectors lie around centers in few dimensions, as embeddings do.
@@ -20,7 +20,7 @@ import psutil
 
 from tests.bench.load import cpu_seconds
 from tests.bench.servers import SHOAL, Server, connected, read_reply, send_all, started
-from tests.peers import STACK74_SERVER
+from tests.peers import STACK88_SERVER
 
 Command = Sequence[bytes]
 
@@ -92,8 +92,8 @@ class Race:
 @contextmanager
 def race(misses: list[str]) -> Iterator[Race]:
     with ExitStack() as stack:
-        # Redis Stack would otherwise cut a slow query short.
-        found = Race([stack.enter_context(started(command)) for command in (SHOAL, (str(STACK74_SERVER),))])
+        # Redis would otherwise cut a slow query short.
+        found = Race([stack.enter_context(started(command)) for command in (SHOAL, (str(STACK88_SERVER),))])
         with connected(found.servers[1].port) as connection:
             send_all(connection, [b"FT.CONFIG SET TIMEOUT 0".split()])
         yield found
@@ -204,7 +204,7 @@ def main() -> int:
     parser.add_argument("--queries", type=int, default=300)
     parser.add_argument("--ef-runtime", type=int, default=50)
     options, misses = parser.parse_args(), list[str]()
-    print("| Case | Shoal | Redis Stack | Ratio |\n|---|--:|--:|--:|")
+    print("| Case | Shoal | Redis 8.8 | Ratio |\n|---|--:|--:|--:|")
     if options.documents:
         with race(misses) as contest:
             measure_documents(contest, options.documents, options.queries)

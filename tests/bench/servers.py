@@ -56,6 +56,8 @@ PROGRAMS = {
 }
 WITH_MODULES = {name: name for name in ("shoal", "pure", "stack74", "stack88")} | {"redis88": "stack88"}
 """The program that stands for a server where JSON, search or another module is needed."""
+REFERENCE = "redis88"
+"""The server that ratios are relative to."""
 USUAL_SERVERS = ("shoal", "pure", "redis88", "valkey9")
 NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
 CLUSTER_MODE = ("--cluster-enabled", "yes")

@@ -22,7 +22,15 @@ import hiredis
 from shoal.node.commands.native.handlers import HANDLERS
 from tests.bench.load import own_cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
-from tests.bench.servers import Server, all_started, all_started_with_modules, connected, read_reply, send_all
+from tests.bench.servers import (
+    REFERENCE,
+    Server,
+    all_started,
+    all_started_with_modules,
+    connected,
+    read_reply,
+    send_all,
+)
 from tests.bench.sweep_cases import (
     ARRAYS,
     CASES,
@@ -38,7 +46,6 @@ from tests.bench.sweep_cases import (
 from tests.bench.sweep_module_cases import MODULE_CASES, SHAPES, areas, document, polygon, vector
 
 IN_FLIGHT = 16
-REFERENCE = "redis88"
 TARGET, MEAN_TARGET = 4, 1.3
 """The maximum CPU time per command, as a multiple of that of Redis 8.8."""
 
@@ -167,14 +174,14 @@ def main() -> int:
     parser.add_argument("--only", nargs="+", metavar="COMMAND", help="instead of all commands of the cases")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")
     options = parse_options(parser)
-    table, rows = Table("CPU µs per command", options.servers, reference=REFERENCE), {}
+    table, rows = Table("CPU µs per command", options.servers), {}
     for name in options.cases:
         for label, row in measure_group(GROUPS[name], options):
             rows.setdefault(name, []).append(row)
             table.add(f"{label} ({name})", row, at_most=TARGET)
     if not rows:
         parser.error("no case has such a command")
-    means = Table("Geometric mean", options.servers, reference=REFERENCE)
+    means = Table("Geometric mean", options.servers)
     for name, of_group in rows.items():
         means.add(f"{name} ({len(of_group)})", geometric_means(of_group))
     everything = [row for of_group in rows.values() for row in of_group]

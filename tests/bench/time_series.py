@@ -17,9 +17,9 @@ import psutil
 from shoal.node.resp.writer import encode_commands
 from tests.bench.load import Case, cpu_seconds, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import Server, all_started, connected, send_all
+from tests.bench.servers import REFERENCE, Server, all_started_with_modules, connected, send_all
 
-REFERENCE, IN_FLIGHT, CLIENTS = "stack74", 16, 20
+IN_FLIGHT, CLIENTS = 16, 20
 START = 1_700_000_000_000
 SERIES = 1000
 
@@ -124,21 +124,21 @@ def main() -> int:
     parser.add_argument("--requests", type=int, default=100_000, help="writes in each round")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
-    cpu = Table("CPU µs per command", options.servers, reference=REFERENCE)
+    cpu = Table("CPU µs per command", options.servers)
 
     def report(label: str, costs: list[dict[str, float]], target: float | None) -> None:
         cpu.add(label, {name: median(each[name] for each in costs) for name in costs[0]}, at_most=target)
 
-    with all_started(options.servers) as servers:
+    with all_started_with_modules(options.servers) as servers:
         for server in servers.values():
             send(server, creating())
         for label, (prefix, target) in WRITES.items() if "writes" in options.cases else ():
             report(label, write_costs(servers, prefix, options.requests, options.rounds), target)
         for label, (line, requests, target) in READS.items() if "reads" in options.cases else ():
             report(label, read_costs(servers, line, requests, options.rounds), target)
-    memory = Table("Bytes per series", options.servers, ",.0f", reference=REFERENCE)
+    memory = Table("Bytes per series", options.servers, ",.0f")
     for label, shape in SHAPES.items() if "memory" in options.cases else ():
-        with all_started(options.servers) as servers:
+        with all_started_with_modules(options.servers) as servers:
             memory.add(
                 label, {name: bytes_per_series(each, *shape) for name, each in servers.items()}, at_most=1.5
             )

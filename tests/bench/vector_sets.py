@@ -16,9 +16,9 @@ import numpy as np
 import psutil
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import Server, all_started, connected, read_reply
+from tests.bench.servers import REFERENCE, Server, all_started, connected, read_reply
 
-REFERENCE, IN_FLIGHT, DIMENSIONS, LATENT_DIMENSIONS = "redis88", 16, 384, 24
+IN_FLIGHT, DIMENSIONS, LATENT_DIMENSIONS = 16, 384, 24
 QUERIES, CHECKED_QUERIES = 320, 32
 
 
@@ -66,7 +66,7 @@ def main() -> int:
     options = parse_options(parser)
     with all_started(options.servers) as servers:
         figures = {name: measure(server, options.elements) for name, server in servers.items()}
-    table = Table(f"{options.elements:,} vectors", options.servers, ",.0f", reference=REFERENCE)
+    table = Table(f"{options.elements:,} vectors", options.servers, ",.0f")
     targets = {"VSIM, CPU µs": 2, "Bytes per element": 1.5}
     for row in figures[options.servers[0]]:
         table.add(row, {name: each[row] for name, each in figures.items()}, at_most=targets.get(row))

@@ -22,6 +22,7 @@ from tests.bench.report import Table, argument_parser, exit_status, geometric_me
 from tests.bench.servers import (
     CLUSTER_MODE,
     NEWEST_SERVERS,
+    REFERENCE,
     Server,
     all_started,
     all_started_with_modules,
@@ -34,7 +35,6 @@ from tests.bench.servers import (
 from tests.bench.workloads_traffic import WORKLOADS, Command, Workload
 
 CLIENTS = 50
-REFERENCE = "redis88"
 TARGET, MEAN_TARGET = 1.5, 0.85
 """The maximum CPU time per step, as a multiple of that of Redis 8.8."""
 
@@ -126,7 +126,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5, help="after one that warms up")
     parser.add_argument("--steps", type=int, help="for each client in each round")
     options = parse_options(parser)
-    table = Table("CPU µs per step", options.servers, ".1f", reference=REFERENCE)
+    table = Table("CPU µs per step", options.servers, ".1f")
     costs = {}
     for name in options.cases:
         costs[name] = measure(WORKLOADS[name], options)
