@@ -62,6 +62,11 @@ class Record(NamedTuple):
     keepers: VoterList = FIRST_LIST
     ballot: Ballot = NO_TERM
 
+    @property
+    def has_started(self) -> bool:
+        """Whether all nodes have saved the first keepers. Until then, those do not count."""
+        return bool(self.keepers.groups[0])
+
     def entry(self, shard: str) -> ShardEntry:
         return self.shards.get(shard, _NO_ENTRY)
 

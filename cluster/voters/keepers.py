@@ -207,7 +207,7 @@ def follow_voters(context: Context) -> None:
         add(context, Record(ballot=step[0], keepers=step[1]))
     keepers = view.record.keepers
     news = Record(ballot=view.record.ballot, keepers=keepers)
-    if not keepers.groups[0] and keepers.groups != (wanted,):
+    if not view.record.has_started and keepers.groups != (wanted,):
         _ask(context, frozenset(view.nodes), news)  # all must consent before a rival loses patience
     if agree(context, news) and keepers.groups == (wanted,):
         change.is_forced &= bool(why_no_majority(view))
@@ -242,7 +242,7 @@ def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
     gone = {node.id for node in view.others() if _is_too_old(node) or (may_skip and node.has_timed_out)}
     gone |= view.record.keepers.ids - view.nodes.keys() if may_skip else set()
     silent = {node.id for node in view.nodes.values() if not (confirms(node) or node.handshake)}
-    if not groups[0] and silent - gone:
+    if not view.record.has_started and silent - gone:
         return False
     willing = view.nodes.keys() - silent
     return all(2 * len(group & willing) > len(group) or group - gone <= willing for group in groups)

@@ -88,8 +88,7 @@ def _info_lines(fields: Mapping[str, object]) -> bytes:
 
 def _spec_info(cluster: ClusterMode) -> bytes:
     spec, plan = cluster.view.spec, cluster.machine.plan
-    keepers = cluster.view.record.keepers
-    has_started = bool(keepers.groups[0])  # the first keepers count only once all nodes have saved them
+    record = cluster.view.record
     fields = {
         "cluster_id": spec.cluster_id if spec else "",
         "cluster_layout": spec.layout if spec else "",
@@ -98,7 +97,7 @@ def _spec_info(cluster: ClusterMode) -> bytes:
         "cluster_layout_step": plan.step or "",
         "cluster_layout_obstacle": plan.obstacle.replace(":", ","),
         "cluster_layout_warning": cluster.machine.layout_warning,
-        "cluster_keepers": ",".join(sorted(keepers.ids)) if has_started else "",
+        "cluster_keepers": ",".join(sorted(record.keepers.ids)) if record.has_started else "",
         "cluster_leaving": int(cluster.view.is_leaving),
         "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below
     }
