@@ -24,8 +24,8 @@ from shoal.node.server.config.directive_types import (
 BUS_PORT_OFFSET = 10000
 MAX_HOSTNAME_LENGTH = 256
 MIN_SECRET_LENGTH = 16
-_ONE_ADDRESS = "none: clients and nodes are told the same address, cluster-announce-ip"
-_ONE_PORT = "none: clients and nodes are told the same port, cluster-announce-port"
+_ONE_ADDRESS = "none: clients get cluster-announce-ip, as nodes do"
+_ONE_PORT = "none: clients get cluster-announce-port, as nodes do"
 _match_seed = re.compile(
     r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]{2,45})\]|(?P<host>[A-Za-z0-9._-]{1,255}))"
     r":(?P<port>[0-9]{1,5})(?:@(?P<bus_port>[0-9]{1,5}))?"
