@@ -186,7 +186,10 @@ class Banner:
             }
         else:
             advice = _STANDALONE_CLIENTS
-            settings = {"redis-py": ["from redis import Redis", f"client = Redis({arguments})"]}
+            settings = {
+                "URL": [plain_url(first, 0, has_password=self.has_password, tls_files=files)],
+                "redis-py": ["from redis import Redis", f"client = Redis({arguments})"],
+            }
         return {
             "clients": list(advice),
             "redis-cli": [f"redis-cli{options}"],

@@ -185,3 +185,9 @@ def test_a_cluster_that_shrinks_fails_over_or_warns(local):
 
 def test_up_warns_if_the_user_keeps_the_replicas_from_voting(local):
     assert "Automatic failover needs" in local.succeeds("up", *THREE, "--", "--cluster-replicas-vote", "no")
+
+
+def test_a_standalone_server_prints_a_url_too(local):
+    banner = local.succeeds("up", "--standalone", "--detach")
+    (url,) = (line.split()[1] for line in banner.splitlines() if line.startswith("URL"))
+    assert call(url, "SET", "greeting", "hello") and local.ask("GET", "greeting") == "hello"
