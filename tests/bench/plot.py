@@ -8,7 +8,8 @@ from math import log
 
 from tests.bench.servers import PROGRAMS
 
-COLORS = dict(zip(PROGRAMS, ("#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#cc79a7", "#009e73"), strict=True))
+PALETTE = ("#0072b2", "#56b4e9", "#cc79a7", "#e69f00", "#d55e00", "#009e73", "#999999", "#000000")
+COLORS = dict(zip(PROGRAMS, PALETTE, strict=True))
 WIDTH, HEIGHT = 380, 280
 LEFT, RIGHT, TOP, BOTTOM = 45, 340, 40, 205
 GRID_STEPS = [digit * 10.0**power for power in range(-2, 4) for digit in (1, 2, 5)]
