@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal, TypeAlias, TypeVar
 
 Fields: TypeAlias = tuple[bytes, ...] | None
 """The TEXT fields to search, or None for all."""
@@ -131,11 +131,15 @@ class Similar(Node):
     spellings: dict[bytes, bytes] = dataclasses.field(default_factory=dict)
     """The name of each setting as the query has it. For FT.EXPLAIN."""
 
-    def with_blob(self, blob: bytes) -> Similar:
-        """Quicker than `replace`, which would also lose the attributes."""
-        copy = object.__new__(Similar)
-        copy.__dict__ = {**self.__dict__, "blob": blob}
-        return copy
+
+N = TypeVar("N", bound=Node)
+
+
+def changed(node: N, **changes: object) -> N:
+    """Return a copy. Quicker than `replace`, which would also lose the attributes."""
+    copy = object.__new__(type(node))
+    copy.__dict__ = node.__dict__ | changes
+    return copy
 
 
 @dataclass
@@ -144,3 +148,16 @@ class Query:
     """None if the query is empty, or has only stop words."""
     similar: list[Similar]
     """All its vector searches."""
+
+    def can_take_blob(self) -> bool:
+        """Whether it has one vector search, which is the root or an operand of an intersection there."""
+        places = self.root.children if isinstance(self.root, And) else [self.root]
+        return len(self.similar) == 1 and self.similar[0] in places
+
+    def with_blob(self, blob: bytes) -> Query:
+        root, node = self.root, changed(self.similar[0], blob=blob)
+        if not isinstance(root, And):
+            return Query(node, [node])
+        children = root.children.copy()
+        children[children.index(self.similar[0])] = node
+        return Query(changed(root, children=children), [node])

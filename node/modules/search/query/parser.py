@@ -23,6 +23,7 @@ from itertools import islice
 from shoal.node.modules.search.index import chinese
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
+from shoal.node.modules.search.query.filters import plain_filter
 from shoal.node.modules.search.query.nodes import (
     RELATIONS,
     SVS_SETTINGS,
@@ -43,6 +44,7 @@ from shoal.node.modules.search.query.nodes import (
     Similar,
     Tags,
     Word,
+    changed,
 )
 from shoal.node.modules.search.query.scanner import (
     AT,
@@ -70,32 +72,32 @@ def parse_query(
 ) -> Query:
     """Several requests may share the result, so only a KNN node may be changed."""
     if len(text) <= _MAX_CACHED_BYTES:
-        if _ONLY_WORDS.fullmatch(text):  # as from a search box, so it seldom repeats
+        if DOLLAR not in text:
+            if AT in text or not _ONLY_WORDS.fullmatch(text):
+                return _usual_query(text, dialect, stop_words)
+            # As from a search box, so it seldom repeats.
             words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
             return Query(_combined(And, words), [])
-        if DOLLAR not in text:
-            return _usual_query(text, dialect, stop_words)
-        if len(parameters) <= _MAX_CACHED_PARAMETERS:
-            short = [
-                each
-                for each in parameters.items()
-                if len(each[0]) + len(each[1]) <= _MAX_CACHED_PARAMETER_BYTES
-            ]
-            query = _without_vector(text, dialect, tuple(short), stop_words)
+        if dialect > 1 and len(parameters) <= _MAX_CACHED_PARAMETERS:
+            short: tuple[tuple[bytes, bytes], ...] = ()
+            for name, value in parameters.items():
+                if len(name) + len(value) <= _MAX_CACHED_PARAMETER_BYTES:
+                    short += ((name, value),)
+            query = _without_vector(text, dialect, short, stop_words)
             if query is not None and not query.similar:
                 return query
             if (
                 query is not None
                 and 0 < len(blob := parameters.get(query.similar[0].parameter, b"")) <= MAX_QUERY_BYTES
             ):
-                node = query.similar[0].with_blob(blob)
-                return Query(node, [node])
+                return query.with_blob(blob)
     return _Parser(text, dialect, parameters, stop_words).query()
 
 
 @lru_cache(256)
 def _usual_query(text: bytes, dialect: int, stop_words: frozenset[bytes]) -> Query:
-    return _Parser(text, dialect, {}, stop_words).query()
+    root = plain_filter(text, {})
+    return Query(root, []) if root else _Parser(text, dialect, {}, stop_words).query()
 
 
 @lru_cache(256)
@@ -104,15 +106,21 @@ def _without_vector(
 ) -> Query | None:
     """An application sends the same query with many vectors.
 
-    Returns None if the query is wrong, needs further parameters, or has a vector below its root.
+    Returns None if the query is wrong, needs further parameters, or cannot take its vector later.
     """
+    head, arrow, tail = text.partition(b"=>[")
+    if root := plain_filter(head, dict(parameters), is_operand=bool(arrow)):
+        if not arrow:
+            return Query(root, [])
+        used = tuple([each for each in parameters if b"$" + each[0] in tail])
+        if unfiltered := _without_vector(b"*=>[" + tail, dialect, used, stop_words):
+            node = changed(unfiltered.similar[0], filter=root)
+            return Query(node, [node])
     try:
         query = _VectorlessParser(text, dialect, dict(parameters), stop_words).query()
     except CommandError:
         return None
-    return (
-        query if not query.similar or (len(query.similar) == 1 and query.similar[0] is query.root) else None
-    )
+    return query if not query.similar or query.can_take_blob() else None
 
 
 def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:

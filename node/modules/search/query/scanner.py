@@ -20,17 +20,17 @@ MAX_PARAMETER_BYTES = 4 << 20
 """A parameter counts each time that the query uses it."""
 END = b" "
 
-_TERM = rb"(?:[\w\x80-\xff]++|\\[\s!-/:-@\[-`{-~])++"
+TERM = rb"(?:[\w\x80-\xff]++|\\[\s!-/:-@\[-`{-~])++"
 _NUMBER = rb"[+-]?\d*+\.\d++(?:[eE][+-]?\d++)?|[+-]\d++(?:[eE][+-]?\d++)?|\d++[eE][+-]\d++|[+-](?i:inf)\b"
 _DOUBLE_QUOTED = rb'"(?:[^"\\]++|\\.)*+"'
 _SINGLE_QUOTED = rb"'(?:[^'\\]++|\\.)*+'"
 _SYMBOLS = rb"=>|[|(){}\[\]:;~*%\"-]"
 _TOKENS_1 = re.compile(
-    rb"[@$]%s|\*?(?:%s|%s)\*?|%s|%s" % (_TERM, _NUMBER, _TERM, _DOUBLE_QUOTED, _SYMBOLS), re.DOTALL
+    rb"[@$]%s|\*?(?:%s|%s)\*?|%s|%s" % (TERM, _NUMBER, TERM, _DOUBLE_QUOTED, _SYMBOLS), re.DOTALL
 )
 _TOKENS_2 = re.compile(
     rb"@%s|w%s|\*?(?:%s|\$?%s|%s|%s)\*?|%s|[!=]=|[<>]=?"
-    % (_TERM, _SINGLE_QUOTED, _NUMBER, _TERM, _DOUBLE_QUOTED, _SINGLE_QUOTED, _SYMBOLS),
+    % (TERM, _SINGLE_QUOTED, _NUMBER, TERM, _DOUBLE_QUOTED, _SINGLE_QUOTED, _SYMBOLS),
     re.DOTALL,
 )
 _WHOLE_NUMBER = re.compile(rb"%s|\d++(?:[eE]\d++)?|(?i:inf)" % _NUMBER)
