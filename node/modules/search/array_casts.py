@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from array import array
+from typing import Any
 
 
 def integers(numbers: array[int]) -> array[int]:
@@ -13,6 +14,11 @@ def integers(numbers: array[int]) -> array[int]:
 def doubles(numbers: array[float]) -> array[float]:
     """Like `integers`."""
     return numbers
+
+
+def singles(numbers: Any) -> Any:
+    """Like `integers`. It also takes the bytes of such floats."""
+    return memoryview(numbers).cast("f") if isinstance(numbers, bytes) else memoryview(numbers)
 
 
 def flags(mask: bytearray) -> bytearray:

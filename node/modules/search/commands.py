@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
@@ -27,18 +27,15 @@ _STAGES = frozenset((b"LOAD", b"APPLY", b"GROUPBY"))
 
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
-    return _search(call, words, partial(Search, call, name, words))
+    return with_pauses(call, partial(Search, call, name, words), _attempt)
 
 
-def _search(call: Call, words: Sequence[bytes], parse: Callable[[], Search]) -> Reply:
-    def attempt(search: Search) -> Reply:
-        if not is_spread(call):
-            return search.merge(call, [search.part(call)])
-        part, merge = partial(search.part, call), partial(search.merge, call)
-        command, in_steps = (b"FT.SEARCH", *words), InSteps(None, search.timeout_ms)
-        return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
-
-    return with_pauses(call, parse, attempt)
+def _attempt(call: Call, search: Search) -> Reply:
+    if not is_spread(call):
+        return search.answer(call)
+    part, merge = partial(search.part, call), partial(search.merge, call)
+    command, in_steps = (b"FT.SEARCH", *search.words), InSteps(None, search.timeout_ms)
+    return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
@@ -145,4 +142,6 @@ def ft_shard(call: Call, *arguments: bytes) -> Reply:
         check_caught_up(call, check_version(call, Words(arguments)))
         return Search(call, entry.definition.name, rest)
 
-    return _search(call, rest, parse) if handler is ft_search else handler(call, entry.definition.name, *rest)
+    if handler is ft_search:
+        return with_pauses(call, parse, _attempt)
+    return handler(call, entry.definition.name, *rest)

@@ -81,6 +81,30 @@ class EntryLists:
         """A term is new, or with a negative sign gone. For `Postings`: a C class cannot be abstract."""
         raise NotImplementedError
 
+    def count(self, term: bytes) -> int:
+        found = self.lists.get(term)
+        return 0 if found is None else 1 if isinstance(found, int) else len(found)
+
+    def present(self, terms: list[bytes]) -> tuple[list[bytes], list[int], int]:
+        """Return those of the terms that have entries, the `count` of each, and the sum."""
+        found, counts, total = [], [], 0
+        for term in terms:
+            if term in self.lists:
+                found.append(term)
+                counts.append(self.count(term))
+                total += counts[-1]
+        return found, counts, total
+
+    def short_lists(self, terms: list[bytes]) -> list[array[int]] | None:
+        """Return the entries of each term without a copy, or None if some are in chunks."""
+        lists = []
+        for term in terms:
+            found = self.lists[term]
+            if type(found) is Chunks:
+                return None
+            lists.append(array("q", (found,)) if type(found) is int else found)
+        return lists
+
     def add(self, entries: dict[bytes, int]) -> None:
         """Add a document's entry to each of its terms."""
         for term, entry in entries.items():

@@ -7,14 +7,19 @@ The results have the same bits as those of numpy, which takes over beyond `FEW` 
 from __future__ import annotations
 
 from array import array
+from math import inf, sqrt
 from typing import Any
 
-from numpy import ascontiguousarray, bool_, empty, float64, int64, zeros
+from numpy import ascontiguousarray, dtype, empty, zeros
 
 from shoal.node.modules.search import array_casts
 
 _FREQUENCY = 0xFFFF
-_NO_IDS = empty(0, int64)
+MAX_SQUARE = 1e76
+"""The length of a vector with this square still fits 32 bits."""
+_INTEGER, _DOUBLE, _SINGLE, _FLAG = dtype("i8"), dtype("f8"), dtype("f4"), dtype("?")
+_NO_IDS = empty(0, _INTEGER)
+_ONE_INTEGER, _ONE_DOUBLE = array("q", [0]), array("d", [0])
 
 
 def ids_in(lists: list[array[int]], shift: int, field_bits: int) -> Any:
@@ -22,7 +27,7 @@ def ids_in(lists: list[array[int]], shift: int, field_bits: int) -> Any:
     ids: Any = _NO_IDS
     count = 0
     for entries in lists:
-        earlier, ids = ids, empty(count + len(entries), int64)
+        earlier, ids = ids, empty(count + len(entries), _INTEGER)
         earlier_at, id_at = array_casts.integers(earlier), array_casts.integers(ids)
         entry_at, at, end, count = array_casts.integers(entries), 0, count, 0
         for position in range(len(entries)):
@@ -38,7 +43,22 @@ def ids_in(lists: list[array[int]], shift: int, field_bits: int) -> Any:
         for position in range(at, end):
             id_at[count] = earlier_at[position]
             count += 1
-    return ids[:count]
+    return ids if count == len(ids) else ids[:count]
+
+
+def are_between(ids: Any, numbers: Any, low: float, high: float) -> Any:
+    """`numbers` are by id."""
+    ids, capacity = ascontiguousarray(ids, _INTEGER), len(numbers)
+    mask: Any = empty(len(ids), _FLAG)
+    id_at, number_of = array_casts.integers(ids), array_casts.doubles(numbers)
+    is_inside = array_casts.flags(mask)
+    for position in range(len(ids)):
+        is_inside[position] = 0 <= id_at[position] < capacity and low <= number_of[id_at[position]] <= high
+    return mask
+
+
+def items_at(items: list[Any], positions: Any) -> list[Any]:
+    return [items[position] for position in positions.tolist()]
 
 
 class Tally:
@@ -48,10 +68,10 @@ class Tally:
     """
 
     def __init__(self, ids: Any, lengths: Any, per_length: float, base: float) -> None:
-        self._ids: Any = ascontiguousarray(ids, int64)
+        self._ids: Any = ascontiguousarray(ids, _INTEGER)
         self._lengths, self._per_length, self._base = lengths, per_length, base
-        self.mask: Any = zeros(len(ids), bool_)
-        self.scores: Any = 0.0 if lengths is None else zeros(len(ids), float64)
+        self.mask: Any = zeros(len(ids), _FLAG)
+        self.scores: Any = 0.0 if lengths is None else zeros(len(ids), _DOUBLE)
 
     def add(self, entries: array[int], shift: int, field_bits: int, weight: float) -> None:
         id_at, entry_at = array_casts.integers(self._ids), array_casts.integers(entries)
@@ -85,11 +105,43 @@ def _last_below(entry_at: array[int], size: int, bound: int) -> int:
 
 def lowest(numbers: Any, serials: Any, count: int) -> Any:
     """Return the positions of the `count` lowest numbers, in order. NaN is last, and serials break ties."""
-    numbers, serials = ascontiguousarray(numbers, float64), ascontiguousarray(serials, int64)
+    numbers, serials = ascontiguousarray(numbers, _DOUBLE), ascontiguousarray(serials, _INTEGER)
     number_at, serial_at = array_casts.doubles(numbers), array_casts.integers(serials)
     size = min(len(numbers), len(serials))
-    best: Any = empty(min(count, size), int64)
-    best_at = array_casts.integers(best)
+    best: Any = empty(min(count, size), _INTEGER)
+    _select(number_at, serial_at, size, array_casts.integers(best), count)
+    return best
+
+
+def first_matches(
+    numbers: Any, highest_first: bool, ids: Any, serials: Any, newest_first: bool, count: int
+) -> tuple[Any, list[Any]]:
+    """See `rows/ranking.py`."""
+    ids, size, capacity = ascontiguousarray(ids, _INTEGER), len(ids), len(serials)
+    keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
+    key_at, tie_at = array_casts.doubles(keys), array_casts.integers(ties)
+    id_at, serial_of = array_casts.integers(ids), array_casts.integers(serials)
+    for position in range(size):
+        if not 0 <= id_at[position] < capacity:
+            raise IndexError
+        tie_at[position] = -serial_of[id_at[position]] if newest_first else serial_of[id_at[position]]
+    if numbers is not None:
+        numbers = ascontiguousarray(numbers, _DOUBLE)
+        number_at = array_casts.doubles(numbers)
+        for position in range(min(size, len(numbers))):
+            key_at[position] = -number_at[position] if highest_first else number_at[position]
+    best: Any = empty(min(count, size), _INTEGER)
+    best_at, values = array_casts.integers(best), []
+    _select(key_at, tie_at, size, best_at, count)
+    for position in range(0 if numbers is None else len(best)):
+        key = key_at[best_at[position]]
+        values.append(None if key != key else -key if highest_first else key)
+    return best, values
+
+
+def _select(
+    number_at: array[float], serial_at: array[int], size: int, best_at: array[int], count: int
+) -> None:
     # For "newest first", each match would displace all before it. So begin at the better end.
     is_reversed = size > 0 and _is_before(number_at, serial_at, size - 1, 0)
     for seen in range(size):
@@ -100,7 +152,6 @@ def lowest(numbers: Any, serials: Any, count: int) -> Any:
             place -= 1
         if place < count:
             best_at[place] = position
-    return best
 
 
 def _is_before(number_at: array[float], serial_at: array[int], one: int, other: int) -> bool:
@@ -110,3 +161,53 @@ def _is_before(number_at: array[float], serial_at: array[int], one: int, other: 
     if number == rival or (number != number and rival != rival):
         return serial_at[one] < serial_at[other]
     return number == number
+
+
+# --- vectors of 32-bit floats ----------------------------------------------------------------------
+
+
+def vector_of(blob: bytes, is_scaled: bool) -> Any:
+    """Return the vector, if wanted with a length of 1. Returns None if it is too long or not finite."""
+    given_at, size, square = array_casts.singles(blob), len(blob) // 4, 0.0
+    for position in range(size):
+        element = given_at[position]
+        square += element * element
+    if not square < MAX_SQUARE:
+        return None
+    vector = empty(size, _SINGLE)
+    element_at = array_casts.singles(vector)
+    divisor = array_casts.single(sqrt(square)) if is_scaled and square else 1.0
+    for position in range(size):
+        element_at[position] = given_at[position] / divisor
+    return vector
+
+
+def first_rows(ids: Any, rows: Any) -> Any:
+    """Return `rows[ids]` without the negative ones."""
+    ids, count, capacity = ascontiguousarray(ids, _INTEGER), 0, len(rows)
+    found: Any = empty(len(ids), _INTEGER)
+    id_at, row_of = array_casts.integers(ids), array_casts.integers(rows)
+    found_at = array_casts.integers(found)
+    for position in range(len(ids)):
+        if 0 <= id_at[position] < capacity and row_of[id_at[position]] >= 0:
+            found_at[count] = row_of[id_at[position]]
+            count += 1
+    return found if count == len(ids) else found[:count]
+
+
+def nearest(products: Any, rows: Any, labels: Any, count: int) -> tuple[Any, Any]:
+    """Return the labels and distances of the rows with the highest products. None stands for all rows."""
+    size, count = len(products), min(count, len(products))
+    keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
+    key_at, tie_at = array_casts.doubles(keys), array_casts.integers(ties)
+    product_at = array_casts.singles(products)
+    for position in range(size):
+        key_at[position], tie_at[position] = array_casts.single(1 - product_at[position]), position
+    best: Any = empty(count, _INTEGER)
+    distances: Any = empty(count, _DOUBLE)
+    best_at, distance_at = array_casts.integers(best), array_casts.doubles(distances)
+    _select(key_at, tie_at, size, best_at, count)
+    for position in range(count):
+        key = key_at[best_at[position]]
+        distance_at[position] = key if key == key else inf
+    return labels[best if rows is None else rows[best]], distances

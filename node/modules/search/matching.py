@@ -8,7 +8,13 @@ from functools import partial
 
 import numpy as np
 
-from shoal.node.modules.search.declarations import DEFAULT_DIALECT, MAX_TIMEOUT, TIMEOUT
+from shoal.node.modules.search.declarations import (
+    DEFAULT_DIALECT,
+    MAX_AGGREGATE_MEMORY,
+    MAX_SEARCH_RESULTS,
+    MAX_TIMEOUT,
+    TIMEOUT,
+)
 from shoal.node.modules.search.index.chinese import is_segmented
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import NO_IDS, Ids, Mask
@@ -21,11 +27,15 @@ from shoal.node.modules.search.query.planner import Planner, query_vector
 from shoal.node.modules.search.query.progress import Progress
 from shoal.node.modules.search.query.scoring import Hamming, Scorer, Scores
 from shoal.node.modules.search.rows.payloads import hamming_scores
-from shoal.node.modules.search.schema.catalog import check_built, entry_to_query
+from shoal.node.modules.search.schema.catalog import built_entry
 from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Budget, Call, CommandError
+
+_SETTINGS = DEFAULT_DIALECT, TIMEOUT, MAX_SEARCH_RESULTS, MAX_AGGREGATE_MEMORY
+_NAMES = [each.declaration.attribute for each in _SETTINGS]
+_DEFAULTS = [each.declaration.default for each in _SETTINGS]
 
 
 class QueryRequest:
@@ -43,13 +53,13 @@ class QueryRequest:
         parameters: Mapping[bytes, bytes] | None = None,
     ) -> None:
         parameters = parameters or options.parameters
-        found = entry_to_query(call, name)
-        if found is None:
-            raise CommandError(f"{shown(name)}: no such index")
-        check_built(call, found)
+        found = built_entry(call, name)
         self.entry, self.db = found, call.db
         self.definition: Definition = found.definition
-        self.dialect = options.dialect or DEFAULT_DIALECT(call)
+        dialect, timeout_ms, self.max_results, self.max_bytes = map(
+            call.directive_values.get, _NAMES, _DEFAULTS
+        )
+        self.dialect: int = options.dialect or dialect
         stop_words = frozenset[bytes]() if options.keeps_stop_words else self.definition.stop_words
         if is_segmented(options.language or self.definition.language) and not options.is_verbatim:
             synonyms = found.synonyms.groups_of
@@ -60,22 +70,23 @@ class QueryRequest:
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
         self.distance_names = self._distance_names(query.similar) if query.similar else []
         """KNN's is the last."""
-        self.timeout_ms = TIMEOUT(call) if options.timeout_ms is None else options.timeout_ms
+        self.timeout_ms: int = timeout_ms if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
         self.progress = Progress(call, self.check)
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
-        names = [search.alias for search in searches if search.alias is not None]
-        seen = set()
-        for name in names:
+        names: dict[bytes, None] = {}
+        for search in searches:
+            if (name := search.alias) is None:
+                continue
             if name in self.definition.by_name:
                 raise CommandError(f"Property `{shown(name)}` already exists in schema")
-            if name in seen:
+            if name in names:
                 raise CommandError(f"Property `{shown(name)}` specified more than once")
-            seen.add(name)
-        return names
+            names[name] = None
+        return list(names)
 
     def add_filters(self, filters: list[Node]) -> None:
         """Let the query match only what these nodes match too."""
@@ -142,6 +153,8 @@ def find_matches(
 def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
     if found is None or not len(found[0]):
         return np.full(len(ids), np.nan)
+    if ids is found[0]:
+        return found[1]
     mask, places = steps.locate(ids, found[0])
     return np.where(mask, found[1][places], np.nan)
 

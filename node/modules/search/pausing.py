@@ -14,14 +14,13 @@ MAX_PAUSED = 32
 """Each holds a few bytes for every document of its index. Further queries have no pauses."""
 
 
-def with_pauses(call: Call, parse: Callable[[], Search], attempt: Callable[[Search], Reply]) -> Reply:
+def with_pauses(call: Call, parse: Callable[[], Search], attempt: Callable[[Call, Search], Reply]) -> Reply:
     search = parse()
     if not call.can_wait or call.shared_data(Catalog).paused_searches >= MAX_PAUSED:
-        return attempt(search)
-    began_ns = call.clock_ns()
-    search.progress.begin_attempt()
+        return attempt(call, search)
+    began_ns = search.progress.begin_attempt()
     try:
-        return attempt(search)
+        return attempt(call, search)
     except UnfinishedError as unfinished:
         steps = unfinished.steps
     return call.run_in_steps(_go_on(call, search, steps, parse, attempt, call.clock_ns() - began_ns))
@@ -32,7 +31,7 @@ def _go_on(
     search: Search,
     steps: Iterator[None],
     parse: Callable[[], Search],
-    attempt: Callable[[Search], Reply],
+    attempt: Callable[[Call, Search], Reply],
     spent_ns: int,
 ) -> Steps:
     """If the query's index is replaced, it starts again.
@@ -48,7 +47,7 @@ def _go_on(
             entry = entry_to_query(call, search.definition.name)
             is_same = entry is search.entry and entry.definition is search.definition
             if not is_same or search.db.index_of(search.entry) is not index:
-                return attempt(parse())
+                return attempt(call, parse())
             began_ns = call.clock_ns()
             search.limit_time(call, timeout_ns and max(timeout_ns - spent_ns, 1))
             if timeout_ns and spent_ns > timeout_ns:
@@ -56,7 +55,7 @@ def _go_on(
             if next(steps, True):
                 search.progress.begin_attempt()
                 try:
-                    return attempt(search)
+                    return attempt(call, search)
                 except UnfinishedError as unfinished:
                     steps = unfinished.steps
                 spent_ns -= min(call.clock_ns() - began_ns, progress.ATTEMPT_NS)

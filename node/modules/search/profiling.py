@@ -90,8 +90,8 @@ class _ProfiledSearch(Search):
         trace.index.count = total
         return [total, rows]
 
-    def _first(self, call: Call, matches: Matches, serials: Ids, count: int) -> tuple[Ids, list[Any]]:
-        began_ns, first = call.clock_ns(), super()._first(call, matches, serials, count)
+    def _first(self, call: Call, matches: Matches, count: int) -> tuple[Ids, list[Any]]:
+        began_ns, first = call.clock_ns(), super()._first(call, matches, count)
         self._sorted_at_ns = call.clock_ns()
         self.trace.processors.append(Meter(b"Sorter", {}, self._sorted_at_ns - began_ns, len(first[0])))
         return first

@@ -9,6 +9,7 @@ if IS_COMPILED and not TYPE_CHECKING:
         index_loops,
         marking_loops,
         match_loops,
+        row_loops,
         suggestion_loops,
         word_loops,
     )
@@ -17,6 +18,7 @@ else:
         index_loops,
         marking_loops,
         match_loops,
+        row_loops,
         suggestion_loops,
         word_loops,
     )
@@ -24,4 +26,12 @@ else:
 FEW = 1024 if IS_COMPILED else 4
 """Up to this many documents, `match_loops` is quicker than numpy."""
 
-__all__ = ["FEW", "index_loops", "marking_loops", "match_loops", "suggestion_loops", "word_loops"]
+__all__ = [
+    "FEW",
+    "index_loops",
+    "marking_loops",
+    "match_loops",
+    "row_loops",
+    "suggestion_loops",
+    "word_loops",
+]

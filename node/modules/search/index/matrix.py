@@ -9,8 +9,9 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Ids, grown
-from shoal.node.modules.search.rows.ranking import first_by_number
+from shoal.node.modules.search.rows.ranking import MAX_INSERTED, first_by_number
 
 Vector: TypeAlias = NDArray[np.floating[Any]]
 Neighbors: TypeAlias = tuple[Ids, Vector]
@@ -21,7 +22,7 @@ ID_BITS = 32
 
 _ROW_BYTES, _FURTHER_ROW_BYTES = 40, 90
 _MAX_SPARE_BYTES = 4 << 20
-_FEW_ROWS = 64
+_FEW_ROWS, _FEW_BYTES = 64, 64 << 10
 _SCAN_BYTES = 32 << 20
 """How much is scanned between two checks of the timeout."""
 _GATHER_BYTES = 256 << 10
@@ -33,12 +34,13 @@ class Matrix:
 
     def __init__(self, dimensions: int, dtype: type[np.floating[Any]], is_euclidean: bool) -> None:
         self._is_euclidean = is_euclidean
+        self._suits_loops = dtype is np.float32 and not is_euclidean
         self._vectors = np.empty((0, dimensions), dtype)
         self._squares = np.empty(0, dtype)
         self._labels: Ids = np.empty(0, np.int64)
         self._count = 0
         self._first_rows: Ids = np.empty(0, np.int64)
-        """By id: the row of its first vector."""
+        """By id: the row of its first vector, or -1."""
         self._further_rows: dict[int, int] = {}
         """By label."""
         self._one = np.ones((), dtype)  # numpy is slow to convert a number of Python
@@ -54,7 +56,7 @@ class Matrix:
 
     def grow(self, capacity: int) -> None:
         """Allow the ids below this."""
-        self._first_rows = grown(self._first_rows, capacity)
+        self._first_rows = grown(self._first_rows, capacity, -1)
 
     def add(self, label: int, vector: Vector) -> None:
         row = self._count
@@ -63,15 +65,28 @@ class Matrix:
         self._count += 1
         self._store(row, label, vector)
 
+    def replace(self, id_: int, vector: Vector) -> int:
+        """Overwrite a document's first vector. Returns its row."""
+        row = self._first_rows.item(id_)
+        self._write(row, vector)
+        return row
+
     def _store(self, row: int, label: int, vector: Vector) -> None:
-        self._vectors[row], self._labels[row] = vector, label
+        self._labels[row] = label
         (self._further_rows if label >> ID_BITS else self._first_rows)[label] = row
+        self._write(row, vector)
+
+    def _write(self, row: int, vector: Vector) -> None:
+        self._vectors[row] = vector
         if self._is_euclidean:
-            self._squares[row] = vector.dot(vector)
+            self._squares[row] = _square(vector)
 
     def remove(self, label: int) -> int:
         """Returns the row that it had."""
-        row = self._further_rows.pop(label) if label >> ID_BITS else self._first_rows.item(label)
+        if label >> ID_BITS:
+            row = self._further_rows.pop(label)
+        else:
+            row, self._first_rows[label] = self._first_rows.item(label), -1
         last = self._count = self._count - 1
         if row != last:
             self._store(row, self._labels.item(last), self._vectors[last])
@@ -94,6 +109,14 @@ class Matrix:
     def labels_at(self, rows: Ids) -> Ids:
         return self._labels[rows]
 
+    def first_rows(self, ids: Ids) -> Ids:
+        """Documents without a vector are left out."""
+        if len(ids) <= FEW:
+            rows: Ids = match_loops.first_rows(ids, self._first_rows)
+            return rows
+        rows = self._first_rows[ids]
+        return rows[rows >= 0]
+
     def rows_of(self, labels: Ids) -> Ids:
         if not self._further_rows:
             return self._first_rows[labels]
@@ -103,7 +126,12 @@ class Matrix:
 
     def closest(self, query: Vector, count: int, rows: Ids | None, check: Callable[[], None]) -> Neighbors:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
-        if len(self if rows is None else rows) <= _FEW_ROWS:
+        size = self._count if rows is None else len(rows)
+        if self._suits_loops and size <= 4 * FEW and count <= MAX_INSERTED:
+            return match_loops.nearest(
+                self._each(rows, np.ndarray.dot, query, check), rows, self._labels, count
+            )
+        if size <= _FEW_ROWS or (self._is_euclidean and size * self.row_bytes <= _FEW_BYTES):
             return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
         if not self._is_euclidean:  # the bounds are exact
@@ -121,9 +149,9 @@ class Matrix:
 
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
         if self._is_euclidean:
-            distances = self._each(rows, lambda batch: np.add.reduce(np.square(batch - query), 1), check)
+            distances = self._each(rows, _squared_distances, query, check)
         else:
-            distances = self._one - self._each(rows, lambda batch: batch.dot(query), check)
+            distances = self._one - self._each(rows, np.ndarray.dot, query, check)
         order = distances.argsort(kind="stable")
         return self._labels[rows[order]], _without_nan(distances[order])
 
@@ -133,7 +161,7 @@ class Matrix:
         One product of the matrix is much faster than a difference for each row. But |a|² + |b|² - 2ab loses
         digits where the vectors are long and close, so it only selects the rows that are then measured.
         """
-        products = self._each(rows, lambda batch: batch.dot(query), check)
+        products = self._each(rows, np.ndarray.dot, query, check)
         if not self._is_euclidean:
             distances = self._one - products
             return distances, distances
@@ -142,21 +170,35 @@ class Matrix:
         return estimates - errors, estimates + errors
 
     def _each(
-        self, rows: Ids | None, compute: Callable[[Vector], Vector], check: Callable[[], None]
+        self,
+        rows: Ids | None,
+        compute: Callable[[Vector, Vector], Vector],
+        query: Vector,
+        check: Callable[[], None],
     ) -> Vector:
         count = len(self) if rows is None else len(rows)
         step = 1 + (_SCAN_BYTES if rows is None else _GATHER_BYTES) // self.row_bytes
-        if rows is not None and count <= step:
-            return compute(self._vectors.take(rows, 0))
+        if count <= step:
+            return compute(self._vectors[:count] if rows is None else self._vectors.take(rows, 0), query)
         results = np.empty(count, self._vectors.dtype)
         for start in range(0, count, step):
             if start:
                 check()
             batch = slice(start, min(start + step, count))
             results[batch] = compute(
-                self._vectors[batch] if rows is None else self._vectors.take(rows[batch], 0)
+                self._vectors[batch] if rows is None else self._vectors.take(rows[batch], 0), query
             )
         return results
+
+
+@np.errstate(all="ignore")
+def _square(vector: Vector) -> Any:
+    return vector.dot(vector)
+
+
+def _squared_distances(batch: Vector, query: Vector) -> Vector:
+    distances: Vector = np.add.reduce(np.square(batch - query), 1)
+    return distances
 
 
 def _without_nan(ordered: Vector) -> Vector:

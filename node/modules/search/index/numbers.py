@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from shoal.node.modules.search.documents import Document
-from shoal.node.modules.search.index.loops import index_loops
+from shoal.node.modules.search.index.loops import FEW, index_loops, match_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers, grown
 from shoal.node.modules.search.schema.definition import Field
 
@@ -88,8 +88,11 @@ class NumericIndex:
         self.firsts = grown(self.firsts, capacity, math.nan)
 
     def have_between(self, ids: Ids, low: float, high: float) -> Mask:
-        firsts = self.firsts[ids]
-        mask = (firsts >= low) & (firsts <= high)
+        if len(ids) <= FEW:
+            mask: Mask = match_loops.are_between(ids, self.firsts, low, high)
+        else:
+            firsts = self.firsts[ids]
+            mask = (firsts >= low) & (firsts <= high)
         if self.several:
             for position, id_ in enumerate(ids.tolist()):
                 if numbers := self.several.get(id_):

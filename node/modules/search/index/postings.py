@@ -43,26 +43,12 @@ class Postings(index_loops.EntryLists):
             new.append(term)
         self._term_bytes += sign * (_TERM_BYTES + len(term))
 
-    def count(self, term: bytes) -> int:
-        found = self.lists.get(term)
-        return 0 if found is None else 1 if isinstance(found, int) else len(found)
-
     def packed(self, term: bytes) -> bytes:
         """Return the entries of a term that the index has."""
         found = self.lists[term]
         if isinstance(found, index_loops.Chunks):
             return b"".join(found.arrays)
         return bytes(array("q", (found,)) if isinstance(found, int) else found)
-
-    def short_lists(self, terms: list[bytes]) -> list[array[int]] | None:
-        """Return the entries of each term without a copy, or None if some are in chunks."""
-        lists = []
-        for term in terms:
-            found = self.lists[term]
-            if type(found) is index_loops.Chunks:
-                return None
-            lists.append(array("q", (found,)) if type(found) is int else found)
-        return lists
 
     def entries(self, term: bytes) -> Ids:
         return np.frombuffer(self.packed(term), np.int64)

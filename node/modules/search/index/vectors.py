@@ -14,12 +14,15 @@ import numpy as np
 from xxhash import xxh3_64_intdigest
 
 from shoal.node.modules.search.documents import Document, IndexingError
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.matrix import ID_BITS, Matrix, Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask, distinct, grown
 from shoal.node.modules.search.schema.definition import Field, VectorOptions
 from shoal.node.modules.vector_graph import Graph, Rows, Shape
 
 _ELEMENTS = {b"FLOAT32": "<f4", b"FLOAT64": "<f8", b"FLOAT16": "<f2", b"INT8": "i1", b"UINT8": "u1"}
+_USUAL_ELEMENT = b"FLOAT32" if np.little_endian else None
+"""Its blobs need no conversion."""
 _MAX_IN_GRAPH = 1e16
 """The graph sees no larger element, so that none of its distances overflows."""
 
@@ -29,9 +32,16 @@ _ROWS_PER_CANDIDATE = 40
 """Finding one candidate in the graph costs about as much as scanning this many rows."""
 
 
-@np.errstate(all="ignore")
 def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | None:
     """Convert a blob or JSON array of the right size. Returns None if an element is infinite or NaN."""
+    vector: Vector | None = None
+    if options.element == _USUAL_ELEMENT and type(source) is bytes and options.dimensions <= 4 * FEW:
+        vector = match_loops.vector_of(source, options.metric == b"COSINE")
+    return _any_vector(options, source) if vector is None else vector
+
+
+@np.errstate(all="ignore")
+def _any_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | None:
     dtype = np.float64 if options.element == b"FLOAT64" else np.float32
     vector: Vector
     if isinstance(source, list):
@@ -40,13 +50,13 @@ def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | Non
         vector = (np.frombuffer(source, "<u2").astype(np.uint32) << 16).view(np.float32)
     else:
         vector = np.frombuffer(source, _ELEMENTS[options.element]).astype(dtype)
-    square = float(vector.dot(vector))
-    if not square < math.inf:
-        if not np.isfinite(vector).all():
-            return None
-        if options.metric == b"COSINE":
-            return to_vector(options, (vector / np.abs(vector).max()).tolist())
-    if options.metric == b"COSINE" and square:
+    if options.metric != b"COSINE":
+        return vector if vector.dot(vector) < math.inf or np.isfinite(vector).all() else None
+    square = np.square(vector, dtype=np.float64).cumsum().item(-1)  # added in order, as by the loop
+    if not square < match_loops.MAX_SQUARE:
+        is_finite = np.isfinite(vector).all()
+        return _any_vector(options, (vector / np.abs(vector).max()).tolist()) if is_finite else None
+    if square:
         vector /= math.sqrt(square)
     return vector
 
@@ -95,7 +105,7 @@ class VectorIndex:
         return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
-        return [self._converted(source) for source in document.vectors(self._field)] or None
+        return list(map(self._converted, document.vectors(self._field))) or None
 
     def _converted(self, source: bytes | list[Any]) -> Vector:
         options = self.options
@@ -109,13 +119,17 @@ class VectorIndex:
             return vector
         raise IndexingError(self._field, reason)
 
-    @np.errstate(all="ignore")
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
-        packed = b"".join([vector.tobytes() for vector in content or ()])
-        fingerprint = xxh3_64_intdigest(packed) >> 1 | 1 if content else 0
+        fingerprint = xxh3_64_intdigest(b"".join(content)) >> 1 | 1 if content else 0  # type: ignore[arg-type]
         if self._fingerprints.item(id_) == fingerprint:
             return False
         matrix, graph = self._matrix, self.graph
+        if content and len(content) == 1 == self._counts.item(id_):
+            row, self._fingerprints[id_] = matrix.replace(id_, content[0]), fingerprint
+            if graph is not None:
+                graph.forget(row)
+                graph.link(row, self.options.ef_construction)
+            return True
         for number in range(self._counts.item(id_)):
             row = matrix.remove(id_ | number << ID_BITS)
             if graph is not None:
@@ -152,8 +166,10 @@ class VectorIndex:
         eligible = len(matrix) if among is None else len(among)
         wanted, rows = count, None
         while True:
-            proposed = max(effort, wanted if among is None else 2 * wanted * len(matrix) // max(eligible, 1))
-            candidates = self._candidates(query, proposed, wanted, eligible)
+            candidates = None
+            if self.graph is not None:
+                proposed = wanted if among is None else 2 * wanted * len(matrix) // max(eligible, 1)
+                candidates = self._candidates(query, max(effort, proposed), wanted, eligible)
             if candidates is not None:
                 unlinked = self._among(self._unlinked(), among)
                 candidates = self._among(candidates, among)[: 2 * wanted]
@@ -165,15 +181,21 @@ class VectorIndex:
                 has_all = False
             else:
                 if among is not None and rows is None:
-                    rows = matrix.rows_of(self._labels_of(among))
+                    rows = (
+                        matrix.rows_of(self._labels_of(among))
+                        if self._has_several
+                        else matrix.first_rows(among)
+                    )
                 found = matrix.closest(query, wanted, rows, check)
                 has_all = len(found[0]) == (len(matrix) if rows is None else len(rows))
             ids, distances = _by_document(found) if self._has_several else found
             if accept is not None:
                 mask = accept(ids)
                 ids, distances = ids[mask], distances[mask]
-            if len(ids) >= count or has_all:
+            if len(ids) > count:
                 return ids[:count], distances[:count]
+            if len(ids) == count or has_all:
+                return ids, distances
             check()
             wanted *= 4
 
@@ -217,8 +239,6 @@ class VectorIndex:
 
     def _labels_of(self, ids: Ids) -> Ids:
         counts = self._counts[ids]
-        if not self._has_several:
-            return ids[counts.nonzero()]
         numbers = np.arange(counts.sum()) - (counts.cumsum() - counts).repeat(counts)
         labels: Ids = ids.repeat(counts) | numbers << ID_BITS
         return labels

@@ -20,6 +20,10 @@ cdef inline double* doubles(numbers) except NULL:
     return <double*>_contents(numbers)
 
 
+cdef inline float* singles(numbers) except NULL:
+    return <float*>_contents(numbers)
+
+
 cdef inline uint8_t* flags(mask) except NULL:
     return <uint8_t*>_contents(mask)
 

@@ -35,6 +35,7 @@ cdef class EntryLists:
     cdef readonly Py_ssize_t entry_count, long_lists
     cdef Py_ssize_t _chunk_size
 
+    cpdef Py_ssize_t count(self, term) except -1
     cpdef void add(self, dict entries) except *
 
     @cython.locals(chunks=Chunks)

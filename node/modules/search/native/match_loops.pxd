@@ -7,9 +7,11 @@ from shoal.node.modules.search.native cimport array_casts
 
 ctypedef int64_t* Integers
 ctypedef double* Doubles
+ctypedef float* Singles
 ctypedef uint8_t* Flags
 
 cdef int64_t _FREQUENCY
+cdef object _INTEGER, _DOUBLE, _SINGLE, _FLAG, _NO_IDS, _ONE_INTEGER, _ONE_DOUBLE
 
 
 @cython.locals(
@@ -17,6 +19,12 @@ cdef int64_t _FREQUENCY
     earlier_at=Integers, id_at=Integers, entry_at=Integers,
 )
 cpdef ids_in(list lists, int shift, int64_t field_bits)
+
+
+@cython.locals(capacity=Py_ssize_t, position=Py_ssize_t, id_at=Integers, number_of=Doubles, is_inside=Flags)
+cpdef are_between(ids, numbers, double low, double high)
+
+cpdef list items_at(list items, positions)
 
 
 @cython.final
@@ -37,12 +45,43 @@ cdef class Tally:
 cdef Py_ssize_t _last_below(Integers entry_at, Py_ssize_t size, int64_t bound) noexcept
 
 
-@cython.locals(
-    number_at=Doubles, serial_at=Integers, best_at=Integers, size=Py_ssize_t, position=Py_ssize_t,
-    place=Py_ssize_t, seen=Py_ssize_t, is_reversed=bint,
-)
+@cython.locals(number_at=Doubles, serial_at=Integers, size=Py_ssize_t)
 cpdef lowest(numbers, serials, Py_ssize_t count)
+
+
+@cython.locals(
+    size=Py_ssize_t, capacity=Py_ssize_t, position=Py_ssize_t, key_at=Doubles, tie_at=Integers,
+    id_at=Integers, serial_of=Integers, number_at=Doubles, best_at=Integers, key=double,
+)
+cpdef tuple first_matches(numbers, bint highest_first, ids, serials, bint newest_first, Py_ssize_t count)
+
+
+@cython.locals(position=Py_ssize_t, place=Py_ssize_t, seen=Py_ssize_t, is_reversed=bint)
+cdef void _select(
+    Doubles number_at, Integers serial_at, Py_ssize_t size, Integers best_at, Py_ssize_t count
+) noexcept
 
 
 @cython.locals(number=double, rival=double)
 cdef bint _is_before(Doubles number_at, Integers serial_at, Py_ssize_t one, Py_ssize_t other) noexcept
+
+
+@cython.locals(
+    given_at=Singles, element_at=Singles, size=Py_ssize_t, position=Py_ssize_t, element=double,
+    square=double, divisor=cython.float,
+)
+cpdef vector_of(bytes blob, bint is_scaled)
+
+
+@cython.locals(
+    count=Py_ssize_t, capacity=Py_ssize_t, position=Py_ssize_t, id_at=Integers, row_of=Integers,
+    found_at=Integers,
+)
+cpdef first_rows(ids, rows)
+
+
+@cython.locals(
+    size=Py_ssize_t, position=Py_ssize_t, key_at=Doubles, tie_at=Integers, product_at=Singles,
+    best_at=Integers, distance_at=Doubles, key=double,
+)
+cpdef tuple nearest(products, rows, labels, Py_ssize_t count)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from operator import attrgetter
 
 from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.search_index import SearchIndex
@@ -18,6 +19,7 @@ from shoal.node.modules.search.options import Options
 from shoal.node.modules.search.query.nodes import Fields, Word
 from shoal.plugin import CommandError
 
+_IS_STEMMED = attrgetter("is_stemmed")
 _SHOWN_MARKS = bytes.maketrans(STEM_MARK + SOUND_MARK, b"+<")
 
 
@@ -63,7 +65,7 @@ class Expander:
         terms, kind = [node.text], self._kind
         if not node.text:
             return terms
-        if kind in (b"DEFAULT", b"SBSTEM") and any(field.is_stemmed for field in fields):
+        if kind in (b"DEFAULT", b"SBSTEM") and any(map(_IS_STEMMED, fields)):
             terms = _with_stems(node.text, self._options.language or self._index.definition.language)
         if (node.is_phonetic or self._index.definition.has_phonetics) and kind in (b"DEFAULT", b"PHONETIC"):
             terms[1:1] = _sounds(node, fields)

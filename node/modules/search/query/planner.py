@@ -240,6 +240,8 @@ class Planner:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
+        if not self._index.expiries.counts:
+            return self._in_stored_fields(terms, add, fields)
         return self._in_live(fields, partial(self._in_stored_fields, terms, add))
 
     def _in_stored_fields(self, terms: list[bytes], add: Add, fields: Sequence[TextField]) -> Step:
@@ -255,16 +257,17 @@ class Planner:
     def _any_term(
         self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
     ) -> Step:
-        present = list(filter(postings.lists.__contains__, terms))
-        if len(present) <= _MAX_TERMS_AT_ONCE:
-            step = steps.Terms(postings, present, field_bits, scorer, add)
-            if step.estimate <= steps.MAX_UNMERGED or len(present) == 1:
-                return step if present else NOTHING
+        if len(terms) > _MAX_TERMS_AT_ONCE:
+            terms = list(filter(postings.lists.__contains__, terms))
+        if len(terms) <= _MAX_TERMS_AT_ONCE:
+            step = steps.Terms(postings, terms, field_bits, scorer, add)
+            terms = step.terms
+            if step.estimate <= steps.MAX_UNMERGED or len(terms) == 1:
+                return step if terms else NOTHING
         self._check()
-        halves = present[: len(present) // 2], present[len(present) // 2 :]
-        return steps.Union(
-            [self._any_term(postings, half, field_bits, scorer, add) for half in halves], add, self._check
-        )
+        halves = terms[: len(terms) // 2], terms[len(terms) // 2 :]
+        plan = partial(self._any_term, postings, field_bits=field_bits, scorer=scorer, add=add)
+        return steps.Union(list(map(plan, halves)), add, self._check)
 
     def _phrase(self, node: nodes.Phrase) -> Step:
         fields = self._expander.fields(node.fields)

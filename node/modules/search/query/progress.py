@@ -85,9 +85,11 @@ class Progress:
     def now_ms(self) -> int:
         return self._keyspace.now_ms
 
-    def begin_attempt(self) -> None:
-        """Without this call, `UnfinishedError` is never raised."""
-        self._ends_ns = self._clock_ns() + ATTEMPT_NS if self._paused_loops < MAX_PAUSED_LOOPS else None
+    def begin_attempt(self) -> int:
+        """Without this call, `UnfinishedError` is never raised. Returns the time."""
+        now_ns = self._clock_ns()
+        self._ends_ns = now_ns + ATTEMPT_NS if self._paused_loops < MAX_PAUSED_LOOPS else None
+        return now_ns
 
     def close(self) -> None:
         for (_, postings), (_, new) in self._terms.items():

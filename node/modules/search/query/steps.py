@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -32,6 +33,7 @@ Add: TypeAlias = np.ufunc | None
 
 MAX_UNMERGED = 1_000_000
 """Merging cannot be interrupted, so more ids than this are merged in several steps."""
+_ESTIMATE = attrgetter("estimate")
 _MAX_TALLIED = 3
 """A word with its stems."""
 _ENTRIES_PER_CALL = 200
@@ -107,9 +109,8 @@ class Terms(Step):
     def __init__(
         self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
     ) -> None:
-        self.postings, self.terms, self.field_bits, self._scorer = postings, terms, field_bits, scorer
-        self.add, self._counts = add, list(map(postings.count, terms))
-        self.estimate = sum(self._counts)
+        self.postings, self.field_bits, self._scorer, self.add = postings, field_bits, scorer, add
+        self.terms, self._counts, self.estimate = postings.present(terms)
 
     def find(self) -> Found:
         postings, scorer, counts = self.postings, self._scorer, self._counts
@@ -229,7 +230,7 @@ class All(Step):
 
 class Intersection(Step):
     def __init__(self, children: list[Step], check: Check) -> None:
-        self._children = sorted(children, key=lambda child: child.estimate)
+        self._children = sorted(children, key=_ESTIMATE)
         self._check, self.estimate = check, self._children[0].estimate
 
     def find(self) -> Found:

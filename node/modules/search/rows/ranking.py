@@ -13,13 +13,13 @@ from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
 
 _SORTED_WHOLE = 128
-_MAX_INSERTED = 20
+MAX_INSERTED = 20
 _RESERVES = 16
 
 
 def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, count: int) -> Ids:
     """Return the positions of the `count` lowest numbers, in order. NaN is last. With None, all are equal."""
-    if numbers is not None and len(serials) <= FEW and count <= _MAX_INSERTED:
+    if numbers is not None and len(serials) <= FEW and count <= MAX_INSERTED:
         positions: Ids = match_loops.lowest(numbers, serials, count)
         return positions
     if len(serials) <= max(count, _SORTED_WHOLE):
@@ -36,6 +36,18 @@ def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, cou
         better, equal = kept[is_better], kept[~is_better]
         kept = np.concatenate((better, equal[first_by_number(None, serials[equal], count - len(better))]))
     return kept[np.lexsort((serials[kept], numbers[kept]))[:count]]
+
+
+def first_matches(
+    numbers: Any, highest_first: bool, ids: Ids, serials: Ids, newest_first: bool, count: int
+) -> tuple[Ids, list[Any]]:
+    """Like `first_by_number`, but `serials` are by id. Also returns the numbers, with None for NaN."""
+    if len(ids) <= FEW and count <= MAX_INSERTED:
+        return match_loops.first_matches(numbers, highest_first, ids, serials, newest_first, count)
+    keys = -numbers if highest_first and numbers is not None else numbers
+    positions = first_by_number(keys, -serials[ids] if newest_first else serials[ids], count)
+    best = [] if numbers is None else numbers[positions].tolist()
+    return positions, [number if number == number else None for number in best]
 
 
 def first_by_value(values: Sequence[Any], serials: Ids, count: int, is_descending: bool) -> Ids:

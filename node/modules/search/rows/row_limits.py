@@ -7,7 +7,6 @@ from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.declarations import (
     CURSOR_MAX_IDLE,
     MAX_AGGREGATE_RESULTS,
-    MAX_SEARCH_RESULTS,
     UNLIMITED,
 )
 from shoal.plugin import Call, CommandError
@@ -18,9 +17,8 @@ def _check(option: str, value: int, most: int) -> None:
         raise CommandError(f"{option} exceeds maximum of {most}")
 
 
-def search_limit(call: Call, offset: int, limit: int, *, is_given: bool) -> int:
+def search_limit(most: int, offset: int, limit: int, *, is_given: bool) -> int:
     """Return how many rows FT.SEARCH may have from the offset on."""
-    most = MAX_SEARCH_RESULTS(call)
     if offset + limit <= most or most == UNLIMITED:
         return limit
     _check("LIMIT", limit * is_given, most)

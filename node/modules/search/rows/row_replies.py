@@ -11,6 +11,7 @@ from shoal.node.modules.search.aggregating import ROW_SCORE, Aggregation
 from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, values_of
 from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, Output
 from shoal.node.modules.search.aggregation.values import Shown, Value
+from shoal.node.modules.search.index.loops import row_loops
 from shoal.node.modules.search.rows.loading import EVERYTHING
 from shoal.node.modules.search.showing.expanding import expanded
 from shoal.plugin import Budget, Encodable, Reply, encode_reply
@@ -40,7 +41,7 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
         parts[b"extra_attributes"] = _fields(batch, options, replies_of if is_small else values_of)
     query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
     if protocol == 3 and not query.has_bare_rows:
-        items = _maps(parts | {b"values": [[]] * len(batch)}, len(batch))
+        items = row_loops.result_maps(parts, len(batch))
     else:
         items = list(chain.from_iterable(zip(*parts.values(), strict=True)))
     if is_small:
@@ -49,14 +50,6 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
         for item in items:
             yield from output.write(item)
     yield
-
-
-def _maps(columns: dict[bytes, list[Any]], count: int) -> list[Any]:
-    rows: list[dict[bytes, Any]] = [{} for _ in range(count)]
-    for name, column in columns.items():
-        for row, value in zip(rows, column, strict=True):
-            row[name] = value
-    return rows
 
 
 def _sort_keys(batch: Batch, options: AggregateOptions) -> list[bytes | None]:

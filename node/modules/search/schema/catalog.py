@@ -131,8 +131,19 @@ def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> E
 
 def entry_to_query(call: Call, name: bytes) -> Entry | None:
     """As in earlier releases, any database can search its keys with a definition of database 0."""
-    entry = call.module_data(Catalog).find(name)
-    return entry or (call.shared_data(Catalog).find(name) if call.has_own_data else None)
+    entry = call.module_data(Catalog).find(name) if call.has_own_data else None
+    return entry or call.shared_data(Catalog).find(name)
+
+
+def built_entry(call: Call, name: bytes) -> Entry:
+    """`entry_to_query` and `check_built`, for the start of a query."""
+    if not call.has_own_data:
+        entry = call.shared_data(Catalog).find(name)
+    elif entry := entry_to_query(call, name):
+        check_built(call, entry)
+    if entry is None:
+        raise CommandError(f"{shown(name)}: no such index")
+    return entry
 
 
 def is_spread(call: Call) -> bool:

@@ -46,7 +46,7 @@ class VectorOptions:
     ef_construction: int = 200
     ef_runtime: int = 10
 
-    @property
+    @cached_property
     def blob_bytes(self) -> int:
         return self.dimensions * ELEMENT_BYTES[self.element]
 

@@ -1,0 +1,30 @@
+# The C types of `row_loops.py`.
+
+cimport cython
+from libc.stdint cimport int64_t
+
+cdef int64_t _ROWS_PER_CHECK, _BYTES_PER_CHECK, _FIELD_BYTES, _FIELD_WORK
+
+
+@cython.locals(
+    payloads=list, contents=list, content=list, fields=list, hidden=list, names=dict, is_json=bint,
+    is_whole=bint, number=Py_ssize_t, held=int64_t, work=int64_t, size=int64_t, distance=double,
+)
+cpdef tuple read_rows(db, layout, list keys, dict distances, as_array, budget, int64_t max_bytes)
+
+cdef list _without(list hidden, list content)
+cdef _normalized(text)
+
+
+@cython.locals(number=Py_ssize_t, content=list, names=list, place=Py_ssize_t, start=Py_ssize_t)
+cpdef lead_with(name, path, list values, list contents, list distance_names)
+
+
+@cython.locals(place=Py_ssize_t)
+cpdef dict as_map(content)
+
+cpdef list result_array(total, dict columns, Py_ssize_t count)
+
+
+@cython.locals(number=Py_ssize_t)
+cpdef list result_maps(dict columns, Py_ssize_t count)

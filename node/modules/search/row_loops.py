@@ -1,0 +1,123 @@
+# cython: annotation_typing=False
+"""Reads the fields that the rows of FT.SEARCH show."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from shoal.node.modules.search.documents import read_document
+from shoal.node.modules.search.rows.layout import KEY_NAME, Layout
+from shoal.node.modules.search.words import exact, to_number
+from shoal.plugin import Budget, CommandError, Database
+
+_ROWS_PER_CHECK, _BYTES_PER_CHECK = 64, 128 << 10
+_FIELD_BYTES, _FIELD_WORK = 16, 64
+_TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-memory allows"
+
+
+def read_rows(
+    db: Database,
+    layout: Layout,
+    keys: list[bytes],
+    distances: dict[bytes, list[float]],
+    as_array: bool,
+    budget: Budget,
+    max_bytes: int,
+) -> tuple[list[Any], list[Any]]:
+    """Return each key's payload, and its alternating names and values.
+
+    RETURN can name one large field many times, so `max_bytes` limits its fields, unless it is 0.
+    """
+    payloads: list[Any] = [None] * len(keys)
+    contents = []
+    is_json, is_whole, fields, hidden = layout.is_json, layout.is_whole, layout.fields, layout.hidden
+    names, payload_field, view_hash = layout.distances, layout.payload_field, db.view_hash
+    held, work = 0, 0
+    for number, key in enumerate(keys):
+        if (number + 1) % _ROWS_PER_CHECK == 0:
+            budget.check()
+        content: list[bytes] = []
+        contents.append(content)
+        for name in names:
+            distance = distances[name][number]
+            if distance == distance:
+                content += name, layout.show_distance(distance)
+        if not layout.needs_documents:
+            continue
+        document: Any = read_document(db, key, True) if is_json else view_hash(key)
+        if document is None:
+            continue
+        for name, path, is_numeric in fields:
+            text = document.text(path, as_array) if is_json else document.get(path)
+            if text is None and path == KEY_NAME:
+                text = key
+            elif text is not None and is_numeric and not text.isdigit():
+                text = _normalized(text)
+            size = 0 if text is None else _FIELD_BYTES + len(name) + len(text)
+            held, work = held + size, work + size + _FIELD_WORK
+            if work > _BYTES_PER_CHECK:
+                work = 0
+                budget.check()
+            if 0 < max_bytes < held:
+                raise CommandError(_TOO_LARGE)
+            if text is not None:
+                content += name, text
+        if is_whole:
+            everything = document.everything(as_array) if is_json else document.flattened()
+            content += _without(hidden, list(everything)) if hidden else everything
+        if payload_field is not None:
+            payloads[number] = document.text(payload_field, False) if is_json else document.get(payload_field)
+    return payloads, contents
+
+
+def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:
+    """Remove fields from alternating names and values."""
+    for name in hidden:
+        if name in (names := content[::2]):
+            start = 2 * names.index(name)
+            del content[start : start + 2]
+    return content
+
+
+def _normalized(text: bytes) -> bytes:
+    number = to_number(text)
+    return text if number is None else exact(number)
+
+
+def lead_with(
+    name: bytes, path: bytes, values: list[Any], contents: list[Any], distance_names: list[bytes]
+) -> None:
+    """Put the field of SORTBY right after each row's distances. A hash also gets it by its AS name."""
+    for number, content in enumerate(contents):
+        if not content:
+            continue
+        names, place, value = content[::2], 0, values[number]
+        while place < len(content) and content[place] in distance_names:
+            place += 2
+        if name in names:
+            start = 2 * names.index(name)
+            content[place : start + 2] = content[start : start + 2] + content[place:start]
+        elif value is not None and path in names:
+            content[place:place] = name, value if isinstance(value, bytes) else exact(value)
+
+
+def as_map(content: list[bytes]) -> dict[bytes, Any]:
+    fields = {}
+    for place in range(0, len(content), 2):
+        fields[content[place]] = content[place + 1]
+    return fields
+
+
+def result_array(total: int, columns: dict[bytes, Any], count: int) -> list[Any]:
+    """Return a reply in RESP2."""
+    return [total, *[column[number] for number in range(count) for column in columns.values()]]
+
+
+def result_maps(columns: dict[bytes, Any], count: int) -> list[Any]:
+    """Return the rows of a reply in RESP3."""
+    rows = []
+    for number in range(count):
+        row = {name: column[number] for name, column in columns.items()}
+        row[b"values"] = []
+        rows.append(row)
+    return rows
