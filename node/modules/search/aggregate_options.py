@@ -49,6 +49,7 @@ class AggregateOptions(Options):
     """The rows per read, and the milliseconds that it may be idle."""
 
     def __init__(self, words: Sequence[bytes], rng: Random) -> None:
+        super().__init__()
         self._rng = rng
         self._size = Budget(work=MAX_TOKENS, error=f"The pipeline has more than {MAX_TOKENS} tokens")
         self.loads: dict[bytes, bytes] = {}

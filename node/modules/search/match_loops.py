@@ -7,7 +7,7 @@ The results have the same bits as those of numpy, which takes over beyond `FEW` 
 from __future__ import annotations
 
 from array import array
-from math import inf, sqrt
+from math import inf, log, sqrt
 from typing import Any
 
 from numpy import ascontiguousarray, dtype, empty, zeros
@@ -61,6 +61,11 @@ def items_at(items: list[Any], positions: Any) -> list[Any]:
     return [items[position] for position in positions.tolist()]
 
 
+def rarity(documents: int, total: int) -> float:
+    """The IDF of BM25."""
+    return log(1 + (total - documents + 0.5) / (documents + 0.5))
+
+
 class Tally:
     """Which of some documents have any of some terms, and the sums of their scores by BM25.
 
@@ -73,7 +78,16 @@ class Tally:
         self.mask: Any = zeros(len(ids), _FLAG)
         self.scores: Any = 0.0 if lengths is None else zeros(len(ids), _DOUBLE)
 
-    def add(self, entries: array[int], shift: int, field_bits: int, weight: float) -> None:
+    def add(
+        self, lists: list[array[int]], shift: int, field_bits: int, total: int, factor: float
+    ) -> tuple[Any, Any]:
+        """Return the mask and the scores. The index has `total` documents."""
+        for entries in lists:
+            weight = 0.0 if self._lengths is None else rarity(len(entries), total) * factor
+            self._add(entries, shift, field_bits, weight)
+        return self.mask, self.scores
+
+    def _add(self, entries: array[int], shift: int, field_bits: int, weight: float) -> None:
         id_at, entry_at = array_casts.integers(self._ids), array_casts.integers(entries)
         is_found, size, at, capacity = array_casts.flags(self.mask), len(entries), 0, 0
         if self._lengths is not None:

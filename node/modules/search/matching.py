@@ -111,6 +111,7 @@ class Matches:
     index: SearchIndex
     ids: Ids
     scores: Scores
+    """0 unless they were asked for."""
     distances: dict[bytes, Vector]
     """For each vector search, the distance of each match, or NaN if that search has not found it."""
     visibility: Visibility
@@ -147,7 +148,7 @@ def find_matches(
     if isinstance(scorer, Hamming):
         scores = hamming_scores(request.db, index, ids, options.payload, request.budget)
         return Matches(index, ids, scores, distances, visibility)
-    return Matches(index, ids, scorer.final(ids, scores), distances, visibility)
+    return Matches(index, ids, scorer.final(ids, scores) if needs_scores else 0.0, distances, visibility)
 
 
 def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:

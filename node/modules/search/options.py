@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from shoal.node.modules.search.extras import require_library
@@ -22,25 +23,26 @@ _REFUSED_BY = {
 }
 
 
+@dataclass(slots=True, eq=False)
 class Options:
-    """The attributes of the class are the defaults."""
+    """A query reads many of these, and a slot is quicker to read than a default of the class."""
 
     dialect: int | None = None
     timeout_ms: int | None = None
-    parameters: Mapping[bytes, bytes] = {}
+    parameters: Mapping[bytes, bytes] = field(default_factory=dict)
     scorer: type[Scorer] = Bm25
     language: bytes | None = None
-    expander = b"DEFAULT"
-    is_verbatim = False
-    keeps_stop_words = False
-    slop = -1
-    in_order = False
-    allows_some_shards = False
-    needs_all_shards = False
+    expander: bytes = b"DEFAULT"
+    is_verbatim: bool = False
+    keeps_stop_words: bool = False
+    slop: int = -1
+    in_order: bool = False
+    allows_some_shards: bool = False
+    needs_all_shards: bool = False
     """The default. It can be spelled out."""
     in_fields: frozenset[bytes] | None = None
     in_keys: Sequence[bytes] | None = None
-    payload = b""
+    payload: bytes = b""
     """What the scorer HAMMING compares with."""
 
     def read(self, words: Words, readers: Readers, switches: Mapping[bytes, str]) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from shoal.node.modules.parse_cache import ParseCache
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.options import (
     COMMON_READERS,
@@ -19,21 +21,29 @@ from shoal.node.modules.search.query.parser import circle
 from shoal.node.modules.search.rows.layout import Layout
 from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.showing.styles import Styles
-from shoal.node.modules.search.words import Words, shown, to_count, to_number
+from shoal.node.modules.search.words import Words, shown, to_number
 from shoal.plugin import CommandError
 
 MAX_FILTERS, MAX_RETURNED = 4096, 50_000
 
 
+@dataclass(slots=True, eq=False)
 class SearchOptions(Options):
-    offset, limit, has_limit = 0, 10, False
+    offset: int = 0
+    limit: int = 10
+    has_limit: bool = False
     sort_by: bytes | None = None
-    is_descending = False
+    is_descending: bool = False
     returned: list[tuple[bytes, bytes]] | None = None
     """Each path and its name, or None for the whole document."""
     filters: tuple[Node, ...] = ()
-    no_content = with_scores = with_payloads = with_sort_keys = with_count = False
-    explains_scores = expands_json = False
+    no_content: bool = False
+    with_scores: bool = False
+    with_payloads: bool = False
+    with_sort_keys: bool = False
+    with_count: bool = False
+    explains_scores: bool = False
+    expands_json: bool = False
     styles: Styles | None = None
     layout: Layout | None = None
     """For the index that was last searched with these options."""
@@ -141,15 +151,8 @@ _OPTIONS, _AROUND_PARAMETERS = ParseCache(_parse_options), ParseCache(_parse_aro
 
 def options_of(words: tuple[bytes, ...]) -> tuple[SearchOptions, Mapping[bytes, bytes]]:
     """Return the options and the parameters. Those differ from query to query, but the options do not."""
-    if b"PARAMS" in words[:-1]:
-        at = words.index(b"PARAMS") + 1
-        count = to_count(words[at]) or 0
-        pairs, parameters = words[at + 1 : at + 1 + count], {}
-        for place in range(1, len(pairs), 2):
-            parameters[pairs[place - 1]] = pairs[place]
-        if 0 < count == 2 * len(parameters):
-            usual = _AROUND_PARAMETERS[words[:at] + words[at + 1 + count :]]
-            if usual is not None:
-                return usual, parameters
+    others, parameters = word_loops.split_parameters(words)
+    if parameters and (usual := _AROUND_PARAMETERS[others]) is not None:
+        return usual, parameters
     options = _OPTIONS[words]
     return options, options.parameters

@@ -93,3 +93,22 @@ def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight
             top = max(top, entry & MAX_FREQUENCY)
         entries[term] = entry | bits
     return top
+
+
+def split_parameters(words: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], dict[bytes, bytes]]:
+    """Take the arguments of the first PARAMS out of a query's options, if they are few and well-formed."""
+    for at in range(1, len(words)):
+        if words[at - 1] != b"PARAMS":
+            continue
+        count = int(words[at]) if len(words[at]) < 5 and words[at].isdigit() else 0
+        end, parameters = min(at + 1 + count, len(words)), {}
+        for place in range(at + 2, end, 2):
+            parameters[words[place - 1]] = words[place]
+        if 0 < count == 2 * len(parameters):
+            return words[:at] + words[end:], parameters
+        break
+    return words, {}
+
+
+def short_pairs(parameters: Mapping[bytes, bytes], most: int) -> tuple[tuple[bytes, bytes], ...]:
+    return tuple([(name, value) for name, value in parameters.items() if len(name) + len(value) <= most])

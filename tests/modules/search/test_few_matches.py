@@ -9,12 +9,13 @@ from random import Random
 import numpy as np
 import pytest
 
+from shoal.node.modules.search.index import matrix, numbers, vectors
 from shoal.node.modules.search.index.loops import match_loops
 from shoal.node.modules.search.index.matrix import ID_BITS, Matrix
 from shoal.node.modules.search.query import steps
 from shoal.node.modules.search.rows import ranking
 from shoal.node.modules.search.showing import highlighting
-from tests.modules.search.support import Searcher
+from tests.modules.search.support import Searcher, blob
 
 TEXT = "shoe shoes Shoeing run RUNS running the sky skies dying die Yelled yell 42 _x École \u212aing king"
 WORDS = TEXT.split()
@@ -36,14 +37,42 @@ def queries():
     return [form.replace("A", word).replace("B", rng.choice(WORDS)) for form in forms for word in WORDS]
 
 
-@pytest.mark.parametrize("options", ["WITHSCORES", "SORTBY n DESC"])
+@pytest.mark.parametrize("options", ["WITHSCORES", "SORTBY n DESC WITHSORTKEYS"])
 def test_scores_and_order_do_not_depend_on_the_number_of_matches(node, monkeypatch, options):
     def answers(few):
-        monkeypatch.setattr(steps, "FEW", few)
-        monkeypatch.setattr(ranking, "FEW", few)
+        for module in (steps, ranking, numbers):
+            monkeypatch.setattr(module, "FEW", few)
         return [node("FT.SEARCH", "i", query, "NOCONTENT", *options.split()) for query in queries()]
 
     assert answers(1000) == answers(-1)
+
+
+@pytest.mark.parametrize("metric", ["COSINE", "IP", "L2"])
+def test_distances_do_not_depend_on_the_number_of_vectors(monkeypatch, metric):
+    def answers(few):
+        def vector():
+            scale = rng.choice((1, 1, 1, 1, 1, 0, 1e-42, 1e20, 3e38))
+            return blob(*(scale * rng.uniform(-1, 1) for _ in range(19)))
+
+        for module in (matrix, vectors, ranking):
+            monkeypatch.setattr(module, "FEW", few)
+        node, rng = Searcher(), Random(3)
+        node.run(f"FT.CREATE i SCHEMA g TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 19 DISTANCE_METRIC {metric}")
+        for key in range(150):
+            node("HSET", key % 90, "g", key % 2, "v", vector())
+        for key in range(10):
+            node("HDEL", key, "v")
+        assert len(node.keys("@g:{1}=>[KNN 90 @v $v]", "PARAMS", 2, "v", vector())) == 40
+        line = "FT.SEARCH i '%s=>[KNN 9 @v $v AS d]' SORTBY d RETURN 1 d DIALECT 2 PARAMS 2 v"
+        return [node.run(line % among, vector()) for among in ("*", "@g:{1}", "@g:{2}") * 15]
+
+    assert answers(1000) == answers(-1)
+
+
+@pytest.mark.parametrize("limit", ["0 0", "3 4", "115 10", "120 1", "500 5"])
+def test_a_page_is_the_same_with_and_without_a_merge(node, limit):
+    query = f"* SORTBY n WITHSCORES WITHSORTKEYS WITHPAYLOADS LIMIT {limit}"
+    assert node.run(f"FT.SEARCH i {query}") == node.run(f"FT.PROFILE i SEARCH QUERY {query}")[b"Results"]
 
 
 def test_the_lowest_numbers_are_those_of_a_full_sort():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import product
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -66,6 +67,8 @@ def test_an_expression_counts_for_the_query_that_runs_it(node):
         b"@t:$v=>[KNN 1 @v $v]",
         b"@v:[VECTOR_RANGE $b $v]=>{$weight: $b}",
         b"hat @v:[VECTOR_RANGE $b $v]",
+        b"(@v:[VECTOR_RANGE 1 $v] @g:{$a})=>{$weight: $b}",
+        b"hat -@v:[VECTOR_RANGE 1 $v]",
         b"@v:[VECTOR_RANGE 1 $a]=>[KNN 1 @v $v]",
         b"*=>[KNN $a @v $absent]",
         b"*=>[KNN 1 @v $absent]",
@@ -82,6 +85,28 @@ def test_parameters_mean_what_they_mean_in_a_long_query(text):
     for values in product((b"1", b"2", b"", b"x" * 99, b"y" * 99), repeat=3):
         parameters = dict(zip((b"a", b"b", b"v"), values, strict=True))
         assert parsed(text, parameters) == parsed(text + b" " * 300, parameters)
+
+
+def test_plain_filters_mean_what_they_mean_in_a_long_query():
+    def parsed(text, dialect):
+        try:
+            return parse_query(text, dialect, parameters, frozenset([b"the"]))
+        except CommandError as error:
+            return error.text
+
+    def clause():
+        tag = b"@g:{%s}" % b"".join(rng.choices(tags, k=rng.randint(1, 2)))
+        span = b"@n:[%s %s]" % tuple(rng.choice((b"", b"(")) + rng.choice(bounds) for _ in "ab")
+        return rng.choice((b"%s", b"%s ", b"%s ", b"(%s)", b"(%s) ", b"(%s")) % rng.choice((tag, span))
+
+    rng, parameters = Random(1), {b"a": rb"x\-y", b"b": b"2", b"c": b"", b"v": b"v" * 99}
+    tags = rb"the A 1 1e5 inf w \* \' \\ \} \$ * $a $b $c $v $absent".split()
+    bounds = b"1 -2 -0 3.5 007 inf -inf +inf 1e3 $a $b $b $absent".split()
+    endings = b"", b"", b"=>[KNN $b @v $v AS d]", b"=>[KNN 1 @v $v]=>{$ef_runtime: $b}", b"=>[KNN $a @v $v]"
+    for _ in range(1500):
+        text = rng.choice((b"%s", b"(%s)")) % b"".join(clause() for _ in range(rng.randint(1, 2)))
+        text, dialect = text + rng.choice(endings), rng.randint(1, 3)
+        assert parsed(text, dialect) == parsed(text + b" " * 300, dialect), text
 
 
 def test_the_same_options_follow_the_schema_and_the_query(node):

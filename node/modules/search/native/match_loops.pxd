@@ -25,6 +25,7 @@ cpdef ids_in(list lists, int shift, int64_t field_bits)
 cpdef are_between(ids, numbers, double low, double high)
 
 cpdef list items_at(list items, positions)
+cpdef double rarity(int64_t documents, int64_t total) except *
 
 
 @cython.final
@@ -33,12 +34,14 @@ cdef class Tally:
     cdef object _ids, _lengths
     cdef double _per_length, _base
 
+    cpdef add(self, list lists, int shift, int64_t field_bits, int64_t total, double factor)
+
     @cython.locals(
         id_at=Integers, entry_at=Integers, is_found=Flags, score_at=Doubles, length_of=Doubles,
         size=Py_ssize_t, at=Py_ssize_t, capacity=Py_ssize_t, position=Py_ssize_t, id_=int64_t, entry=int64_t,
         frequency=double, divisor=double,
     )
-    cpdef void add(self, entries, int shift, int64_t field_bits, double weight) except *
+    cdef void _add(self, entries, int shift, int64_t field_bits, double weight) except *
 
 
 @cython.locals(at=Py_ssize_t, half=Py_ssize_t)

@@ -26,3 +26,9 @@ cpdef list stem_terms(list words, stems)
 
 @cython.locals(first=object, entry=int64_t)
 cpdef int64_t count_terms(dict entries, list terms, int64_t bits, int64_t weight, int64_t top) except -1
+
+
+@cython.locals(at=Py_ssize_t, count=Py_ssize_t, end=Py_ssize_t, place=Py_ssize_t, parameters=dict)
+cpdef tuple split_parameters(tuple words)
+
+cpdef tuple short_pairs(parameters, Py_ssize_t most)

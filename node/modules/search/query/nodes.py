@@ -142,7 +142,7 @@ def changed(node: N, **changes: object) -> N:
     return copy
 
 
-@dataclass
+@dataclass(slots=True)
 class Query:
     root: Node | None
     """None if the query is empty, or has only stop words."""

@@ -21,6 +21,7 @@ from functools import lru_cache
 from itertools import islice
 
 from shoal.node.modules.search.index import chinese
+from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.places import METERS, is_on_earth
 from shoal.node.modules.search.index.tokens import lowered, split_words, unescaped
 from shoal.node.modules.search.query.filters import plain_filter
@@ -79,10 +80,7 @@ def parse_query(
             words = [Word(word, None) for word in map(lowered, text.split()) if word not in stop_words]
             return Query(_combined(And, words), [])
         if dialect > 1 and len(parameters) <= _MAX_CACHED_PARAMETERS:
-            short: tuple[tuple[bytes, bytes], ...] = ()
-            for name, value in parameters.items():
-                if len(name) + len(value) <= _MAX_CACHED_PARAMETER_BYTES:
-                    short += ((name, value),)
+            short = word_loops.short_pairs(parameters, _MAX_CACHED_PARAMETER_BYTES)
             query = _without_vector(text, dialect, short, stop_words)
             if query is not None and not query.similar:
                 return query

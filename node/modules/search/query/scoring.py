@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from shoal.node.modules.search.index.loops import match_loops
-from shoal.node.modules.search.index.parts import Ids, Numbers
+from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
 from shoal.node.modules.search.index.search_index import SearchIndex
 
 Scores: TypeAlias = Numbers | float
@@ -37,14 +37,12 @@ class Scorer:
         return 0.0
 
     def can_tally(self) -> bool:
-        """Whether `tally` and `weight` give the sums of what `term` returns."""
+        """Whether `tally` gives the sums of what `term` returns."""
         return not self.counts_terms
 
-    def tally(self, ids: Ids) -> match_loops.Tally:
-        return match_loops.Tally(ids, None, 0.0, 0.0)
-
-    def weight(self, documents: int) -> float:
-        return 0.0
+    def tally(self, ids: Ids, lists: list[Any], shift: int, field_bits: int) -> tuple[Mask, Scores]:
+        """Return which of the documents are in any of the lists of entries, and their scores."""
+        return match_loops.Tally(ids, None, 0.0, 0.0).add(lists, shift, field_bits, 0, 0.0)
 
     def everything(self, ids: Ids) -> Scores:
         return self.term(ids, 1, 1.0)
@@ -60,7 +58,7 @@ class Bm25(Scorer):
     counts_terms = True
 
     def rarity(self, documents: int) -> float:
-        return math.log(1 + (len(self.index.ids) - documents + 0.5) / (documents + 0.5))
+        return match_loops.rarity(documents, len(self.index.ids))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
         text = self.index.text
@@ -73,13 +71,10 @@ class Bm25(Scorer):
     def can_tally(self) -> bool:
         return self.index.text.total_length > 0
 
-    def tally(self, ids: Ids) -> match_loops.Tally:
-        text = self.index.text
-        per_length = _K1 * 0.75 * len(self.index.ids) / text.total_length
-        return match_loops.Tally(ids, text.lengths, per_length, _K1 * 0.25)
-
-    def weight(self, documents: int) -> float:
-        return self.rarity(documents) * (_K1 + 1)
+    def tally(self, ids: Ids, lists: list[Any], shift: int, field_bits: int) -> tuple[Mask, Scores]:
+        text, total = self.index.text, len(self.index.ids)
+        tally = match_loops.Tally(ids, text.lengths, _K1 * 0.75 * total / text.total_length, _K1 * 0.25)
+        return tally.add(lists, shift, field_bits, total, _K1 + 1)
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
         factors = self.document_scores(ids)

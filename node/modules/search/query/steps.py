@@ -116,8 +116,10 @@ class Terms(Step):
         postings, scorer, counts = self.postings, self._scorer, self._counts
         if self.estimate <= FEW and (lists := self._lists_to_tally()):
             ids = match_loops.ids_in(lists, postings.shift, self.field_bits)
+            if not scorer.counts_terms:
+                return ids, 0.0
             # In reverse, the sums are rounded as in `merged`.
-            return ids, self._tallied(ids, lists[::-1])[1] if scorer.counts_terms else 0.0
+            return ids, scorer.tally(ids, lists[::-1], postings.shift, self.field_bits)[1]
         entries = np.frombuffer(b"".join(map(postings.packed, self.terms)), np.int64)
         ids = entries >> postings.shift if postings.shift else entries
         scores: Scores = 0.0
@@ -138,7 +140,7 @@ class Terms(Step):
             count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3
         )
         if len(ids) <= FEW and (lists := self._lists_to_tally()):
-            return self._tallied(ids, lists[::-1] if reads_all else lists)
+            return scorer.tally(ids, lists[::-1] if reads_all else lists, postings.shift, self.field_bits)
         if reads_all:
             return super().test(ids)
         found = [postings.entries_at(term, ids) for term in self.terms]
@@ -158,12 +160,6 @@ class Terms(Step):
     def _lists_to_tally(self) -> list[array[int]] | None:
         is_short_sum = len(self.terms) <= (_MAX_TALLIED if self.add is np.add else 1)
         return self.postings.short_lists(self.terms) if is_short_sum and self._scorer.can_tally() else None
-
-    def _tallied(self, ids: Ids, lists: list[array[int]]) -> Tested:
-        tally = self._scorer.tally(ids)
-        for entries in lists:
-            tally.add(entries, self.postings.shift, self.field_bits, self._scorer.weight(len(entries)))
-        return tally.mask, tally.scores
 
     def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0

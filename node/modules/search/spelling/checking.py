@@ -31,11 +31,11 @@ _IN_INDEX = "term exists in index"
 
 
 class SpellingOptions(Options):
-    is_verbatim = True
     distance, shows_counts = 1, False
 
     def __init__(self, words: Words) -> None:
         """As in Redis, unknown words are skipped."""
+        super().__init__(is_verbatim=True)
         self.dictionaries: dict[bytes, dict[bytes, None]] = {b"INCLUDE": {}, b"EXCLUDE": {}}
         while keyword := words.keyword():
             self.shows_counts |= keyword == b"FULLSCOREINFO"
