@@ -56,6 +56,7 @@ def test_distances_do_not_depend_on_the_number_of_vectors(monkeypatch, metric):
 
         for module in (matrix, vectors, ranking):
             monkeypatch.setattr(module, "FEW", few)
+        monkeypatch.setattr(matrix, "_FEW_BYTES", 100 * few)
         node, rng = Searcher(), Random(3)
         node.run(f"FT.CREATE i SCHEMA g TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 19 DISTANCE_METRIC {metric}")
         for key in range(150):

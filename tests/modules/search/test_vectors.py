@@ -84,7 +84,8 @@ def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatc
         node.turn()  # the timer adds the first thousand to the graph
     vectors, matrix = vectors[:2700], type(node.index().vectors[b"v"]._matrix)
     with monkeypatch.context() as patch:
-        patch.delattr(matrix, "_bounds")  # so that no scan can answer
+        for scan in ("closest", "within"):  # so that only the graph can answer
+            patch.delattr(matrix, scan)
         hits = 0
         for query in rng.normal(size=(20, 8)).astype("f4"):
             all_distances = distances(vectors, query, "COSINE")
