@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -32,6 +33,7 @@ Add: TypeAlias = np.ufunc | None
 
 MAX_UNMERGED = 1_000_000
 """Merging cannot be interrupted, so more ids than this are merged in several steps."""
+_ESTIMATE = attrgetter("estimate")
 _MAX_TALLIED = 3
 """A word with its stems."""
 _ENTRIES_PER_CALL = 200
@@ -107,16 +109,17 @@ class Terms(Step):
     def __init__(
         self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
     ) -> None:
-        self.postings, self.terms, self.field_bits, self._scorer = postings, terms, field_bits, scorer
-        self.add, self._counts = add, list(map(postings.count, terms))
-        self.estimate = sum(self._counts)
+        self.postings, self.field_bits, self._scorer, self.add = postings, field_bits, scorer, add
+        self.terms, self._counts, self.estimate = postings.present(terms)
 
     def find(self) -> Found:
         postings, scorer, counts = self.postings, self._scorer, self._counts
         if self.estimate <= FEW and (lists := self._lists_to_tally()):
             ids = match_loops.ids_in(lists, postings.shift, self.field_bits)
+            if not scorer.counts_terms:
+                return ids, 0.0
             # In reverse, the sums are rounded as in `merged`.
-            return ids, self._tallied(ids, lists[::-1])[1] if scorer.counts_terms else 0.0
+            return ids, scorer.tally(ids, lists[::-1], postings.shift, self.field_bits)[1]
         entries = np.frombuffer(b"".join(map(postings.packed, self.terms)), np.int64)
         ids = entries >> postings.shift if postings.shift else entries
         scores: Scores = 0.0
@@ -137,7 +140,7 @@ class Terms(Step):
             count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3
         )
         if len(ids) <= FEW and (lists := self._lists_to_tally()):
-            return self._tallied(ids, lists[::-1] if reads_all else lists)
+            return scorer.tally(ids, lists[::-1] if reads_all else lists, postings.shift, self.field_bits)
         if reads_all:
             return super().test(ids)
         found = [postings.entries_at(term, ids) for term in self.terms]
@@ -157,12 +160,6 @@ class Terms(Step):
     def _lists_to_tally(self) -> list[array[int]] | None:
         is_short_sum = len(self.terms) <= (_MAX_TALLIED if self.add is np.add else 1)
         return self.postings.short_lists(self.terms) if is_short_sum and self._scorer.can_tally() else None
-
-    def _tallied(self, ids: Ids, lists: list[array[int]]) -> Tested:
-        tally = self._scorer.tally(ids)
-        for entries in lists:
-            tally.add(entries, self.postings.shift, self.field_bits, self._scorer.weight(len(entries)))
-        return tally.mask, tally.scores
 
     def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
@@ -229,7 +226,7 @@ class All(Step):
 
 class Intersection(Step):
     def __init__(self, children: list[Step], check: Check) -> None:
-        self._children = sorted(children, key=lambda child: child.estimate)
+        self._children = sorted(children, key=_ESTIMATE)
         self._check, self.estimate = check, self._children[0].estimate
 
     def find(self) -> Found:
