@@ -28,6 +28,7 @@ OTHER_PYTHON_SOURCES = {
     "dataset/native/stream_node_loops": "dataset/types/stream_node_loops.py",
     "dataset/native/stream_producer_loops": "dataset/types/stream_producer_loops.py",
     "dataset/native/stream_radix_tree": "dataset/types/stream_radix_tree.py",
+    "modules/time_series/native/writing": "modules/time_series/writing.py",
     "server/native/block_timeouts": "server/clients/block_timeouts.py",
     "server/native/blocked_clients": "server/clients/blocked_clients.py",
     "server/native/blocked_on_keys": "server/clients/blocked_on_keys.py",

@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Callable, Iterator
-from typing import Any
 
 from shoal.node.modules.time_series import sample_casts
 
@@ -19,7 +17,6 @@ _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _
 _COUNT_NAN, _COUNT_ALL = 14, 15
 _LARGEST = 1.7976931348623157e308
 _NAN = float("nan")
-_NO_TIMES, _NO_VALUES = array("Q"), array("d")
 
 
 class Bucket:
@@ -213,39 +210,14 @@ class Bucket:
         return index
 
 
-def aggregated(
-    batches: Iterator[tuple[array[int], array[float]]],
-    query: Any,
-    reader: Any,
-    neighbor: Callable[[Any, Bucket, bool], tuple[int, float] | None],
-) -> dict[int, tuple[array[int], array[float]]]:
-    """Return the buckets of each aggregator of a `RangeQuery`. The samples are decoded once for all."""
-    aggregation, batch, buckets, columns = query.aggregation, next(batches, None), [], {}
-    for kind in aggregation.kinds:
-        if batch is not None and kind not in columns:
-            bucket = Bucket(kind, aggregation.duration, aggregation.alignment)
-            bucket.earliest, bucket.latest = query.low, query.high
-            bucket.move_to(batch[0][0])
-            if bucket.kind == _TWA and (previous := neighbor(reader, bucket, query.is_reversed)):
-                bucket.precede(previous[0], previous[1])
-            buckets.append(bucket)
-        columns[kind] = _NO_TIMES[:], _NO_VALUES[:]
-    while batch is not None:
-        most = 0
-        for bucket in buckets:
-            starts, results = columns[bucket.kind]
-            bucket.aggregate(batch[0], batch[1], starts, results)
-            most = max(most, len(starts))
-        if most >= query.count:
-            return columns
-        batch = next(batches, None)
-    for bucket in buckets:
-        if bucket.count:
-            starts, results = columns[bucket.kind]
-            following = neighbor(reader, bucket, not query.is_reversed) if bucket.kind == _TWA else None
-            starts.append(bucket.start)
-            results.append(bucket.close(following[0], following[1]) if following else bucket.result())
-    return columns
+def add_to_open(rules: dict[bytes, Bucket], time: int, value: float) -> bool:
+    """Add a new last sample to all buckets, unless one of their rules has more to do. Most have not."""
+    for bucket in rules.values():
+        if not bucket.count or time >= bucket.end or bucket.stale_end:
+            return False
+    for bucket in rules.values():
+        bucket.add(time, value)
+    return True
 
 
 def _span(start: int, end: int) -> float:

@@ -208,15 +208,15 @@ def unpack(
         time_at[0], value_at[0] = time, value
     bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
     for index in range(1, count):
-        head = _peek(data, length, at)
+        head = sample_casts.bits_at(data, length, at)
         if head & 1:
             ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
             at += min(ones + 1, _WIDEST)
             width = _WIDTHS[ones]
             sign = _ONE << width - 1
-            step = (step + (_low_bits(_peek(data, length, at), width) ^ sign) - sign) & _ALL
+            step = (step + (_low_bits(sample_casts.bits_at(data, length, at), width) ^ sign) - sign) & _ALL
             at += width
-            head = _peek(data, length, at)
+            head = sample_casts.bits_at(data, length, at)
         else:
             at, head = at + 1, head >> 1
         at += 2 if head & 1 else 1
@@ -225,7 +225,8 @@ def unpack(
             trailing = max(64 - leading - block, 0)
             at += _PLACE_BITS
         if head & 1:
-            head = _peek(data, length, at) if head & 2 or block > 61 else head >> 2  # it has at least 63 bits
+            # `head` has at least 63 bits.
+            head = sample_casts.bits_at(data, length, at) if head & 2 or block > 61 else head >> 2
             bits ^= _low_bits(head, block) << trailing & _ALL
             at += block
         time = (time + step) & _ALL
@@ -233,11 +234,3 @@ def unpack(
     if at > length * 64:
         raise ValueError("a chunk is too short for its samples")
     return times, values
-
-
-def _peek(data: array[int], length: int, at: int) -> int:
-    """Return 64 bits from a position. Those beyond the end are 0."""
-    index, skipped = at >> 6, at & 63
-    if index + 1 < length:
-        return data[index] >> skipped | data[index + 1] << 1 << 63 - skipped & _ALL  # C cannot shift by 64
-    return data[index] >> skipped if index < length else 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from shoal.plugin import (
+    IS_COMPILED,
     Arg,
     Choice,
     DirectiveError,
@@ -127,6 +128,8 @@ _PER_SAMPLE_OF_ALL = "O(N) for N samples in the range, in all matching series."
 
 def _declare(name: str, function: str, arity: int, summary: str, *arguments: Arg, **more: Any) -> None:
     file, handler = function.split(".")
+    if IS_COMPILED and file == "writing":
+        file = "native.writing"
     more = {"since": "1.0.0", "complexity": "O(1)", **more}
     declare = command(
         name, arity=arity, group="module", acl={"timeseries"}, summary=summary, arguments=arguments, **more

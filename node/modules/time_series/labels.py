@@ -20,7 +20,7 @@ _BAD_FILTER = "ERR TSDB: failed parsing labels"
 
 
 class Filter:
-    __slots__ = ("is_matcher", "is_wanted", "name", "values")
+    __slots__ = ("is_matcher", "is_wanted", "label", "name", "values")
 
     def __init__(self, name: bytes, values: frozenset[bytes] | None, is_wanted: bool) -> None:
         self.name, self.values = name, values
@@ -28,6 +28,8 @@ class Filter:
         self.is_wanted = is_wanted
         """Whether a series must have the label with one of the values. Otherwise it must not."""
         self.is_matcher = is_wanted and values is not None
+        self.label = (name, min(values)) if values and len(values) == 1 else None
+        """The name and the value, if there is just one."""
 
     def allows(self, labels: Labels) -> bool:
         for name, value in labels:
@@ -101,6 +103,8 @@ class LabelIndex(KeyIndex):
         narrowest = filters[0]
         if len(filters) > 1:
             narrowest = min([each for each in filters if each.is_matcher], key=self._count_of)
+        elif narrowest.label is not None:
+            return sorted(self._keys.get(narrowest.label, ()))
         sets = self._sets_of(narrowest)
         keys: Collection[bytes] = sets[0] if len(sets) == 1 else set().union(*sets)
         if len(filters) == 1:
@@ -109,10 +113,10 @@ class LabelIndex(KeyIndex):
         for done, each in enumerate(filters):
             if each is narrowest:
                 continue
-            if each.values is not None and len(each.values) == 1:
+            if each.label is not None:
                 if done >= FREE_FILTERS:
                     budget.spend(len(keys))
-                (having,) = self._sets_of(each) or [set()]
+                having = self._keys.get(each.label, ())
                 keys = list((filter if each.is_wanted else filterfalse)(having.__contains__, keys))
             else:
                 if done >= FREE_FILTERS:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -46,8 +47,6 @@ def _ask_shards(
     call: Call, command: Sequence[bytes], part: Callable[[], list[Any]], reply: Callable[[list[Any]], Reply]
 ) -> Reply:
     """`part` returns rows in the order of their keys, and `reply` gets all rows in that order."""
-    if not call.is_clustered:
-        return reply(part())
 
     def merge(answers: Answers) -> Reply:
         return reply(sorted(chain.from_iterable(answers), key=itemgetter(0)))
@@ -115,20 +114,24 @@ _GETS = ParseCache(_parse_get)
 
 def get_many(call: Call, *words: bytes) -> Reply:
     shown, filters, has_latest = _GETS[words]
+    if not call.is_clustered:
+        return _last_samples_reply(call, _last_samples(call, shown, filters, has_latest))
+    part = partial(_last_samples, call, shown, filters, has_latest)
+    return _ask_shards(call, (b"TS.MGET", *words), part, partial(_last_samples_reply, call))
 
-    def part() -> list[Any]:
-        rows = []
-        for key, series in _matching(call, filters, shown.names):
-            latest = open_bucket(call.db, series) if has_latest else None
-            labels = () if shown is _NO_LABELS else shown.of(series.labels)
-            rows.append((key, labels, latest or series.timeline.tail.last_sample()))
-        return rows
 
-    def reply(rows: list[Any]) -> Reply:
-        resp = call.protocol
-        return series_reply(resp, rows, sample_text_loops.frame_each([row[2] for row in rows], resp))
+def _last_samples(call: Call, shown: ShownLabels, filters: Sequence[Filter], has_latest: bool) -> list[Any]:
+    rows = []
+    for key, series in _matching(call, filters, shown.names):
+        latest = open_bucket(call.db, series) if has_latest else None
+        labels = () if shown is _NO_LABELS else shown.of(series.labels)
+        rows.append((key, labels, latest or series.timeline.tail.last_sample()))
+    return rows
 
-    return _ask_shards(call, (b"TS.MGET", *words), part, reply)
+
+def _last_samples_reply(call: Call, rows: list[Any]) -> Reply:
+    resp = call.protocol
+    return series_reply(resp, rows, sample_text_loops.frame_last_samples(rows, resp))
 
 
 # --- TS.MRANGE and TS.MREVRANGE ------------------------------------------------------------------------
@@ -183,7 +186,7 @@ def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Repl
             labels = shown.of(series.labels) if grouping is None else _group_of(series, grouping)
             if labels is not None:
                 times, values = read(call.db, series, query, empty_buckets)
-                rows.append((key, labels, times.tobytes(), values.tobytes()))
+                rows.append((key, labels, times, values))
         return rows
 
     def reply(rows: list[Any]) -> Reply:
@@ -191,7 +194,18 @@ def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Repl
             return _by_series(call, rows, query)
         return _by_group(call, rows, query, grouping, shown)
 
-    return _ask_shards(call, (parser.command.upper().encode(), *words), part, reply)
+    if not call.is_clustered:
+        return reply(part())
+    command = parser.command.upper().encode(), *words
+    return _ask_shards(call, command, lambda: _packed(part()), lambda rows: reply(_unpacked(rows)))
+
+
+def _packed(rows: list[Any]) -> list[Any]:
+    return [(key, labels, times.tobytes(), values.tobytes()) for key, labels, times, values in rows]
+
+
+def _unpacked(rows: list[Any]) -> list[Any]:
+    return [(key, labels, array("Q", times), array("d", values)) for key, labels, times, values in rows]
 
 
 def _parse_grouping(options: Options) -> Grouping | None:
@@ -215,7 +229,7 @@ def _group_of(series: Series, grouping: Grouping) -> bytes | None:
 
 def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
     resp = call.protocol
-    endings = [encode_samples(array("Q", row[2]), array("d", row[3]), resp) for row in rows]
+    endings = [encode_samples(row[2], row[3], resp) for row in rows]
     if resp != 3:
         return series_reply(resp, rows, endings)
     names = [bucket_loops.AGGREGATORS[kind] for kind in query.aggregation.kinds] if query.aggregation else []

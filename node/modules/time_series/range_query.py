@@ -3,37 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import takewhile
+from typing import TypeAlias
 
 from shoal.node.modules.parse_cache import ParseCache
-from shoal.node.modules.time_series.loops import sample_text_loops
+from shoal.node.modules.time_series.loops import range_loops, sample_text_loops
 from shoal.node.modules.time_series.options import Options, require_time
 from shoal.node.modules.time_series.timeline import MAX_TIME
 from shoal.plugin import CommandError, require_float
 
-
-@dataclass(slots=True)
-class Aggregation:
-    kinds: list[int]
-    duration: int
-    alignment: int = 0
-    reports_empty: bool = False
-    shift: int = 0
-    """How long after its start a bucket is reported."""
-
-
-@dataclass(slots=True)
-class RangeQuery:
-    low: int
-    high: int
-    is_reversed: bool
-    has_latest: bool
-    count: int = MAX_TIME
-    aggregation: Aggregation | None = None
-    value_range: tuple[float, float] | None = None
-    times: frozenset[int] | None = None
-    """Those of FILTER_BY_TS that are in the range."""
+Aggregation: TypeAlias = range_loops.Aggregation
+RangeQuery: TypeAlias = range_loops.RangeQuery
 
 
 def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
@@ -52,9 +32,7 @@ class RangeParser:
         (low, high), usual = parse_interval(start, end), self._usual[words]
         if usual is None:
             return _parse_range(start, end, Options(self.command, words), self.is_reversed)
-        return RangeQuery(
-            low, high, usual.is_reversed, usual.has_latest, usual.count, usual.aggregation, usual.value_range
-        )
+        return usual.between(low, high)
 
     def _for_all_times(self, words: tuple[bytes, ...]) -> RangeQuery | None:
         """Returns None if an option may depend on the interval."""

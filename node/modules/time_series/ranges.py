@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator
-from dataclasses import replace
 from itertools import chain, compress
 
 from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets, widened
-from shoal.node.modules.time_series.loops import bucket_loops
+from shoal.node.modules.time_series.loops import bucket_loops, range_loops
 from shoal.node.modules.time_series.range_query import Aggregation, RangeQuery
 from shoal.node.modules.time_series.series import Series
 from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Sample, Samples, no_samples
@@ -20,20 +19,13 @@ _SCANNED_PER_LOOKUP = 32
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
     """With several aggregators, all values of one come before those of the next."""
-    reader, aggregation = series.reader(), query.aggregation
-    if query.has_latest or query.times is not None or query.value_range is not None:
-        batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
-    else:
-        batches = reader.batches(query.low, query.high, query.is_reversed)
-    if aggregation is not None:
-        return _read_buckets(reader, query, aggregation, batches, empty_buckets)
-    times, values = next(batches, None) or no_samples()
-    while len(times) < query.count and (more := next(batches, None)):
-        times += more[0]
-        values += more[1]
-    if len(times) > query.count:
-        del times[query.count :], values[query.count :]
-    return times, values
+    reader = series.reader()
+    if query.is_plain():
+        return reader.read(query)
+    batches = _filtered(reader, query, open_bucket(db, series) if query.has_latest else None)
+    if query.aggregation is None:
+        return range_loops.joined(batches, query.count)
+    return _read_buckets(reader, query, query.aggregation, batches, empty_buckets)
 
 
 def _read_buckets(
@@ -46,17 +38,16 @@ def _read_buckets(
     span: list[int] = []
     if aggregation.reports_empty:
         batches = _noting_span(batches, span)
-    columns = bucket_loops.aggregated(batches, query, reader, _neighbor)
+    columns = range_loops.aggregated(batches, query, aggregation, reader)
     if aggregation.reports_empty:
         for kind, column in columns.items():
             columns[kind] = empty.fill(reader, query, kind, column, span)
-    starts, values = columns[aggregation.kinds[0]]
     if len(aggregation.kinds) > 1:
         starts, values = _all_starts(columns, query), array("d")
         for kind in aggregation.kinds:
             values += widened(reader, query, kind, columns[kind], starts)
-    elif len(starts) > query.count:
-        del starts[query.count :], values[query.count :]
+    else:
+        starts, values = range_loops.limited(columns[aggregation.kinds[0]], query.count)
     if aggregation.shift:
         starts = array("Q", map(aggregation.shift.__add__, starts))
     return starts, values
@@ -104,18 +95,12 @@ def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Sample
         yield batch
 
 
-def _neighbor(reader: Reader, bucket: bucket_loops.Bucket, is_later: bool) -> Sample | None:
-    """Return the nearest sample beyond an end of the range."""
-    if is_later:
-        return reader.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
-    return reader.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
-
-
 def read_for_group(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
     """Like `read_range`, but buckets get their samples in rising order even for TS.MREVRANGE, as in Redis."""
     if not query.is_reversed or query.aggregation is None:
         return read_range(db, series, query, empty_buckets)
-    rising = replace(query, is_reversed=False, count=MAX_TIME)
+    rising = query.between(query.low, query.high)
+    rising.is_reversed, rising.count = False, MAX_TIME
     times, values = read_range(db, series, rising, empty_buckets)
     return times[-query.count :], values[-query.count :]
 

@@ -9,9 +9,9 @@ from shoal.node.modules.time_series.managing import default_policy
 from shoal.node.modules.time_series.options import wrong_arity
 from shoal.node.modules.time_series.range_query import RangeParser
 from shoal.node.modules.time_series.ranges import read_range
-from shoal.node.modules.time_series.replies import by_key, labels_reply, sample_reply, samples_reply
+from shoal.node.modules.time_series.replies import by_key, encode_samples, labels_reply, sample_reply
 from shoal.node.modules.time_series.series import Series, as_series
-from shoal.plugin import Call, CommandError, Reply, Status
+from shoal.plugin import Call, CommandError, Encodable, Reply, Status
 
 _RANGE, _REVRANGE = RangeParser("ts.range", is_reversed=False), RangeParser("ts.revrange", is_reversed=True)
 
@@ -30,12 +30,14 @@ def get(call: Call, key: bytes, *words: bytes) -> Reply:
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
     series, query = as_series(call.db.read(key)), _RANGE.parse(start, end, words)
-    return samples_reply(read_range(call.db, series, query, EmptyBuckets()))
+    times, values = read_range(call.db, series, query, EmptyBuckets())
+    return Encodable.of_parts([encode_samples(times, values, call.protocol)])
 
 
 def reversed_range(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
     series, query = as_series(call.db.read(key)), _REVRANGE.parse(start, end, words)
-    return samples_reply(read_range(call.db, series, query, EmptyBuckets()))
+    times, values = read_range(call.db, series, query, EmptyBuckets())
+    return Encodable.of_parts([encode_samples(times, values, call.protocol)])
 
 
 def info(call: Call, key: bytes, *words: bytes) -> Reply:

@@ -4,19 +4,14 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from typing import Any
 
 from shoal.node.modules.time_series.loops import sample_text_loops
-from shoal.node.modules.time_series.timeline import Sample, Samples
+from shoal.node.modules.time_series.timeline import Sample
 from shoal.plugin import Call, Encodable, Pairs, Reply, Status
 
 _SAMPLES_AT_ONCE = 1024
 _framed = sample_text_loops.frame_samples
-
-
-def samples_reply(samples: Samples) -> Reply:
-    return Encodable(partial(encode_samples, *samples))
 
 
 def sample_reply(call: Call, sample: Sample | None) -> Reply:
@@ -29,7 +24,7 @@ def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
     if len(values) > len(times):
         return b"".join([b"*%d\r\n" % len(times), *_framed_rows(times, values, resp)])
     if len(times) <= _SAMPLES_AT_ONCE:
-        return b"*%d\r\n%b" % (len(times), _framed(times, values, resp))
+        return _framed(times, values, resp, True)
     parts = [slice(start, start + _SAMPLES_AT_ONCE) for start in range(0, len(times), _SAMPLES_AT_ONCE)]
     return b"".join([b"*%d\r\n" % len(times), *(_framed(times[part], values[part], resp) for part in parts)])
 

@@ -1,4 +1,4 @@
-"""What C does with a cast or one instruction. The compiled loops use `native/sample_casts.pxd` instead."""
+"""What C does with a cast or a few instructions. The compiled loops use `native/sample_casts.pxd`."""
 
 from __future__ import annotations
 
@@ -31,3 +31,26 @@ def words(numbers: array[int]) -> array[int]:
 def doubles(numbers: array[float]) -> array[float]:
     """Like `words`."""
     return numbers
+
+
+def bits_at(data: array[int], length: int, at: int) -> int:
+    """Return 64 bits from a position in so many words. Those beyond the end are 0."""
+    index = at >> 6
+    if index + 1 < length:
+        return (data[index + 1] << 64 | data[index]) >> (at & 63) & 0xFFFFFFFFFFFFFFFF
+    return data[index] >> (at & 63) if index < length else 0
+
+
+def buffer(size: int) -> bytearray:
+    """In C, it is not cleared."""
+    return bytearray(size)
+
+
+def write(out: bytearray, at: int, text: bytes) -> int:
+    """Copy a text, for which there must be room. Returns its end."""
+    out[at : at + len(text)] = text
+    return at + len(text)
+
+
+def start_of(written: bytearray, size: int) -> bytes:
+    return bytes(written[:size])

@@ -14,11 +14,10 @@ from shoal.node.modules.time_series import sample_casts
 
 _ZERO, _NINE, _POINT, _MINUS, _PLUS, _COMMA, _SMALL_E, _CAPITAL_E, _CR, _LF = b"09.-+,eE\r\n"
 _MAX_TIMESTAMP = 0x7FFFFFFFFFFFFFFF
-_MAX_SAMPLE_BYTES = 72
+_MAX_SAMPLE_BYTES, _MAX_HEADER_BYTES = 72, 32
+"""A header has a mark and a number, and counts with the line break after its string."""
 _MAX_WHOLE = 2.0**62
 _NAN = float("nan")
-_ONE_WORD, _ONE_DOUBLE = array("Q", [0]), array("d", [0])
-_LINES = [b"%d\r\n" % number for number in range(256)]
 _as_json = json.Encoder().encode
 """It finds the shortest digits of a double about ten times faster than `repr`."""
 
@@ -62,113 +61,133 @@ def _end_of_digits(data: bytes, at: int, size: int) -> int:
 
 def value_text(value: float) -> bytes:
     """Return a value as RESP2 has it."""
-    if 1 <= abs(value) < 1e15:  # JSON has these in the same way, but for `.0`
-        return _as_json(value)[:-2] if value == math.floor(value) else _as_json(value)
-    values = _ONE_DOUBLE[:]
-    values[0] = value
-    return frame_samples(_ONE_WORD, values, 2)[len(b"*2\r\n:0\r\n+") : -2]
+    buffer = sample_casts.buffer(_MAX_SAMPLE_BYTES)
+    out = buffer
+    return sample_casts.start_of(buffer, _write_value(out, 0, value, 2))
 
 
 def frame_series(rows: Sequence[Sequence[Any]], endings: list[bytes], ending_size: int, resp: int) -> bytes:
     """Encode rows that begin with a key and labels. Each has an ending, with its further elements."""
-    framed = [b"%" if resp == 3 else b"*", _line(len(rows))]
-    header = b"*" + _line(ending_size + (1 if resp == 3 else 2))
+    buffer = sample_casts.buffer(_MAX_HEADER_BYTES)
+    out = buffer
+    framed = [sample_casts.start_of(buffer, _write_header(out, 0, b"%" if resp == 3 else b"*", len(rows)))]
     for index in range(len(rows)):
-        key, labels = rows[index][0], rows[index][1]
-        if resp == 3:
-            parts = [b"$", _line(len(key)), key, b"\r\n", header, b"%", _line(len(labels))]
-        else:
-            parts = [header, b"$", _line(len(key)), key, b"\r\n*", _line(len(labels))]
-        for name, value in labels:
-            parts += b"$" if resp == 3 else b"*2\r\n$", _line(len(name)), name
-            if value is None:
-                parts.append(b"\r\n_\r\n" if resp == 3 else b"\r\n$-1\r\n")
-            else:
-                parts += b"\r\n$", _line(len(value)), value, b"\r\n"
-        framed += b"".join(parts), endings[index]  # one join of all would take 80 bytes for each part
+        framed.append(_head(rows[index][0], rows[index][1], ending_size, resp))
+        framed.append(endings[index])
     return b"".join(framed)
 
 
-def _line(number: int) -> bytes:
-    return _LINES[number] if number < len(_LINES) else b"%d\r\n" % number
+def _head(key: bytes, labels: Sequence[tuple[bytes, bytes | None]], ending_size: int, resp: int) -> bytes:
+    size = 3 * _MAX_HEADER_BYTES + len(key)
+    for name, value in labels:
+        size += 3 * _MAX_HEADER_BYTES + len(name) + (0 if value is None else len(value))
+    buffer = sample_casts.buffer(size)
+    out = buffer
+    if resp == 3:
+        at = _write_header(out, _write_string(out, 0, key), b"*", ending_size + 1)
+    else:
+        at = _write_string(out, _write_header(out, 0, b"*", ending_size + 2), key)
+    at = _write_header(out, at, b"%" if resp == 3 else b"*", len(labels))
+    for name, value in labels:
+        at = _write_string(out, at if resp == 3 else _write_header(out, at, b"*", 2), name)
+        if value is None:
+            at = sample_casts.write(out, at, b"_\r\n" if resp == 3 else b"$-1\r\n")
+        else:
+            at = _write_string(out, at, value)
+    return sample_casts.start_of(buffer, at)
 
 
-def frame_each(samples: list[Any], resp: int) -> list[bytes]:
-    """Encode each sample by itself. None becomes an empty array."""
-    times, values = _ONE_WORD * len(samples), _ONE_DOUBLE * len(samples)
-    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
-    for index in range(len(samples)):
-        if samples[index]:
-            time_at[index], value_at[index] = samples[index]
-    framed = frame_samples(times, values, resp).split(b"*")  # only their headers have a star
-    return [b"*" + framed[at + 1] if samples[at] else b"*0\r\n" for at in range(len(samples))]
+def frame_last_samples(rows: Sequence[Sequence[Any]], resp: int) -> list[bytes]:
+    """Encode the sample at the end of each row. None becomes an empty array."""
+    buffer = sample_casts.buffer(_MAX_SAMPLE_BYTES)
+    out = buffer
+    framed = []
+    for _, _, sample in rows:
+        at = _write_sample(out, 0, sample[0], sample[1], resp) if sample else _write_header(out, 0, b"*", 0)
+        framed.append(sample_casts.start_of(buffer, at))
+    return framed
 
 
-def frame_samples(times: array[int], values: array[float], resp: int) -> bytes:
+def frame_samples(times: array[int], values: array[float], resp: int, has_header: bool = False) -> bytes:
     """Encode each sample as an array of two."""
-    numbers = _as_json(values.tolist())
     time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
     count = min(len(times), len(values))
-    framed = bytearray(count * _MAX_SAMPLE_BYTES)
-    data, size, start, out, at = numbers, len(numbers) - 1, 1, framed, 0
+    buffer = sample_casts.buffer(_MAX_HEADER_BYTES + count * _MAX_SAMPLE_BYTES)
+    out = buffer
+    at = _write_header(out, 0, b"*", count) if has_header else 0
     for index in range(count):
-        end = start
-        while end < size and data[end] != _COMMA:
-            end += 1
-        time, value = min(time_at[index], _MAX_TIMESTAMP), value_at[index]
-        at = _write_digits(out, _write(out, at, b"*2\r\n:"), time, _length_of(time))
-        out[at], out[at + 1], out[at + 2] = _CR, _LF, _COMMA if resp == 3 else _PLUS
-        at += 3
-        if math.isnan(value):
-            at = _write(out, at, b"nan" if resp == 3 else b"NaN")
-        else:
-            if sample_casts.bits_of(value) >> 63:
-                out[at] = _MINUS
-                at += 1
-            if math.isinf(value):
-                at = _write(out, at, b"inf" if resp == 3 else b"Infinity")
-            else:
-                at = _write_number(out, at, data, start, end, abs(value), resp)
-        out[at], out[at + 1] = _CR, _LF
-        at += 2
-        start = end + 1
-    return bytes(out[:at])
+        at = _write_sample(out, at, time_at[index], value_at[index], resp)
+    return sample_casts.start_of(buffer, at)
 
 
-def _write_number(out: bytearray, at: int, data: bytes, start: int, end: int, value: float, resp: int) -> int:
-    """Write a number of JSON as Redis does. RESP2 has `2.5E-1` where RESP3 has `0.25`."""
+def _write_header(out: bytearray, at: int, mark: bytes, number: int) -> int:
+    return _end_line(out, _write_digits(out, sample_casts.write(out, at, mark), number, _length_of(number)))
+
+
+def _write_string(out: bytearray, at: int, text: bytes) -> int:
+    return _end_line(out, sample_casts.write(out, _write_header(out, at, b"$", len(text)), text))
+
+
+def _end_line(out: bytearray, at: int) -> int:
+    out[at], out[at + 1] = _CR, _LF
+    return at + 2
+
+
+def _write_sample(out: bytearray, at: int, time: int, value: float, resp: int) -> int:
+    at = _write_header(out, at, b"*2\r\n:", min(time, _MAX_TIMESTAMP))
+    out[at] = _COMMA if resp == 3 else _PLUS
+    return _end_line(out, _write_value(out, at + 1, value, resp))
+
+
+def _write_value(out: bytearray, at: int, value: float, resp: int) -> int:
+    if math.isnan(value):
+        return sample_casts.write(out, at, b"nan" if resp == 3 else b"NaN")
+    if sample_casts.bits_of(value) >> 63:
+        out[at] = _MINUS
+        at, value = at + 1, -value
+    if math.isinf(value):
+        return sample_casts.write(out, at, b"inf" if resp == 3 else b"Infinity")
     if value < 1e15 and value == math.floor(value):
-        digits = int(value)
-        return _write_digits(out, at, digits, _length_of(digits))
-    digits = power = exponent = is_fraction = 0
-    while start < end and data[start] != _SMALL_E:
-        if data[start] >= _ZERO:
-            digits = digits * 10 + (data[start] - _ZERO)
-            power -= is_fraction
-        elif data[start] == _POINT:
+        whole = int(value)
+        return _write_digits(out, at, whole, _length_of(whole))
+    text = _as_json(value)
+    if 1 < value < (1e4 if resp == 3 else 1e15):  # JSON has these in the same way
+        return sample_casts.write(out, at, text)
+    return _write_number(out, at, text, len(text), value, resp)
+
+
+def _write_number(out: bytearray, at: int, data: bytes, end: int, value: float, resp: int) -> int:
+    """Write a positive number of JSON as Redis does. RESP2 has `2.5E-1` where RESP3 has `0.25`."""
+    start = length = power = exponent = is_fraction = 0
+    while start < end and (byte := data[start]) != _SMALL_E:
+        if byte == _POINT:
             is_fraction = 1
+        else:
+            power -= is_fraction
+            if length or byte != _ZERO:
+                out[at + length] = byte
+                length += 1
         start += 1
     for index in range(start + 1, end):
         if data[index] >= _ZERO:
             exponent = exponent * 10 + (data[index] - _ZERO)
     power += -exponent if value < 1 else exponent
-    while digits and digits % 10 == 0:
-        digits //= 10
-        power += 1
-    length = _length_of(digits)
+    while length > 1 and out[at + length - 1] == _ZERO:
+        length, power = length - 1, power + 1
     exponent = power + length - 1
     if resp != 3:
         is_plain = 0 <= exponent < 16
     else:
         is_plain = -6 <= power <= 7 or -3 <= exponent <= 3 or (0 < power < 19 and value <= _MAX_WHOLE)
     if is_plain and power >= 0:
-        return _write_digits(out, _write_digits(out, at, digits, length), 0, power)
+        return _write_digits(out, at + length, 0, power)
     if is_plain:
-        return _write_decimal(out, at, digits, max(length, 1 - power), -power)
-    at = _write_decimal(out, at, digits, length, length - 1)
-    at = _write(out, at, b"e" if resp == 3 else b"E")
+        end = _insert(out, at, at + length, _ZERO, max(-exponent, 0))
+        return _insert(out, end + power, end, _POINT, 1)
+    at = _insert(out, at + 1, at + length, _POINT, 1 if length > 1 else 0)
+    at = sample_casts.write(out, at, b"e" if resp == 3 else b"E")
     if exponent < 0 or resp == 3:
-        at = _write(out, at, b"-" if exponent < 0 else b"+")
+        at = sample_casts.write(out, at, b"-" if exponent < 0 else b"+")
     return _write_digits(out, at, abs(exponent), _length_of(abs(exponent)))
 
 
@@ -179,13 +198,6 @@ def _length_of(number: int) -> int:
     return length
 
 
-def _write(out: bytearray, at: int, text: bytes) -> int:
-    data, size = text, len(text)
-    for index in range(size):
-        out[at + index] = data[index]
-    return at + size
-
-
 def _write_digits(out: bytearray, at: int, number: int, length: int) -> int:
     for index in range(at + length - 1, at - 1, -1):
         out[index] = _ZERO + number % 10
@@ -193,11 +205,9 @@ def _write_digits(out: bytearray, at: int, number: int, length: int) -> int:
     return at + length
 
 
-def _write_decimal(out: bytearray, at: int, number: int, length: int, decimals: int) -> int:
-    end = _write_digits(out, at, number, length)
-    if not decimals:
-        return end
-    for index in range(end, end - decimals, -1):
-        out[index] = out[index - 1]
-    out[end - decimals] = _POINT
-    return end + 1
+def _insert(out: bytearray, at: int, end: int, byte: int, count: int) -> int:
+    for index in range(end - 1, at - 1, -1):
+        out[index + count] = out[index]
+    for index in range(at, at + count):
+        out[index] = byte
+    return end + count

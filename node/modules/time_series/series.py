@@ -70,7 +70,7 @@ class Series(ModuleValue):
         return max(self.timeline.tail.last_time - self.retention, 0) if self.retention else 0
 
     def reader(self) -> Reader:
-        return Reader(self.timeline, self.earliest if self.retention else 0)
+        return Reader(self.timeline.chunks, self.earliest if self.retention else 0)
 
     def put(self, time: int, value: float) -> None:
         """Add or replace a sample, regardless of policies and rules."""

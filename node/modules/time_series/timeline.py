@@ -13,7 +13,7 @@ from math import isnan
 from operator import attrgetter
 from typing import TypeAlias
 
-from shoal.node.modules.time_series.loops import chunk_loops
+from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops, range_loops
 from shoal.plugin import IS_COMPILED
 
 MAX_TIME = (1 << 63) - 1
@@ -61,10 +61,6 @@ class Timeline:
             self.chunks[-1] = self.tail = self.chunks[-1].copied()
         self.older_bytes -= _bytes_of([self.tail])
 
-    def index_of(self, time: int) -> int:
-        """Return the position of the chunk to which a timestamp belongs."""
-        return max(bisect_right(self.chunks, time, key=_first_time) - 1, 0)
-
     def start_chunk(self, size: int, earliest: int) -> None:
         """Follow the full tail with an empty one, and free the chunks that end before `earliest`."""
         if self.chunks[0].last_time < earliest:
@@ -79,11 +75,11 @@ class Timeline:
         if time == self.tail.last_time and self.tail.size <= chunk_size * SPLIT_FACTOR:
             self.tail.replace_last(value)
             return
-        index = self.index_of(time)
+        index = range_loops.index_of(self.chunks, time)
         chunk = self.chunks[index]
         if chunk.size > chunk_size * SPLIT_FACTOR and chunk.count > 1:
             self._replace(index, index + 1, _halves(chunk))
-            index = self.index_of(time)
+            index = range_loops.index_of(self.chunks, time)
             chunk = self.chunks[index]
         times, values = chunk.samples()
         at = bisect_left(times, time)
@@ -137,48 +133,10 @@ def _halves(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
     return halves
 
 
-class Reader:
-    """Reads the samples from `earliest` on. It keeps the last chunk that it has decoded."""
+class Reader(range_loops.ChunkReader):
+    """Also finds single samples."""
 
-    __slots__ = ("_chunk", "_samples", "_timeline", "earliest")
-
-    def __init__(self, timeline: Timeline, earliest: int) -> None:
-        self._timeline, self.earliest = timeline, earliest
-        self._chunk: chunk_loops.Chunk | None = None
-
-    def _decoded(self, index: int) -> Samples:
-        chunk = self._timeline.chunks[index]
-        if chunk is not self._chunk:
-            self._chunk, self._samples = chunk, chunk.samples()
-        return self._samples
-
-    def _indexes(self, low: int, high: int) -> range:
-        timeline = self._timeline
-        if low >= timeline.tail.first_time or len(timeline.chunks) == 1:  # most reads want recent samples
-            return range(len(timeline.chunks) - 1, len(timeline.chunks))
-        first = 0 if low <= timeline.chunks[0].last_time else timeline.index_of(low)
-        return range(
-            first, len(timeline.chunks) if high >= timeline.tail.last_time else timeline.index_of(high) + 1
-        )
-
-    def batches(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Samples]:
-        """Yield the samples from `low` to `high`, a chunk at a time. The caller may change them."""
-        if low < self.earliest:
-            low = self.earliest
-        indexes = self._indexes(low, high)
-        for index in reversed(indexes) if is_reversed else indexes:
-            chunk = self._timeline.chunks[index]
-            if low <= chunk.first_time and chunk.last_time <= high and chunk is not self._chunk:
-                times, values = chunk.samples()
-            else:
-                times, values = self._decoded(index)
-                start, end = bisect_left(times, low), bisect_right(times, high)
-                times, values = times[start:end], values[start:end]
-            if is_reversed:
-                times.reverse()
-                values.reverse()
-            if times:
-                yield times, values
+    __slots__ = ()
 
     def samples(self, low: int, high: int, is_reversed: bool = False) -> Iterator[Sample]:
         for times, values in self.batches(low, high, is_reversed):
@@ -186,18 +144,18 @@ class Reader:
 
     def before(self, time: int) -> Sample | None:
         """Return the last sample that is earlier than `time`."""
-        times, values = self._decoded(self._timeline.index_of(time - 1))
+        times, values = self.decoded(range_loops.index_of(self.chunks, max(time - 1, 0)))
         at = bisect_left(times, time) - 1
         return (times[at], values[at]) if at >= 0 and times[at] >= self.earliest else None
 
     def at_or_after(self, time: int) -> Sample | None:
-        time, first = max(time, self.earliest), self._timeline.chunks[0]
+        time, first = max(time, self.earliest), self.chunks[0]
         if time <= first.first_time and first.count:
             return first.first_time, first.first_value
-        index = bisect_left(self._timeline.chunks, time, key=_last_time)
-        if index == len(self._timeline.chunks) or not self._timeline.tail.count:
+        index = bisect_left(self.chunks, time, key=_last_time)
+        if index == len(self.chunks) or not self.chunks[-1].count:
             return None
-        times, values = self._decoded(index)
+        times, values = self.decoded(index)
         at = bisect_left(times, time)
         return times[at], values[at]
 
@@ -210,12 +168,18 @@ class Reader:
             return near
         return next((each for each in self.samples(low, high, is_reversed) if not isnan(each[1])), None)
 
+    def neighbor(self, bucket: bucket_loops.Bucket, is_later: bool) -> Sample | None:
+        """Return the nearest sample beyond an end of the range."""
+        if is_later:
+            return self.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
+        return self.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
+
     def count_near(self, low: int, high: int) -> int:
         """Return the number of samples in the chunks of a range, which is what reading it costs."""
-        chunks = self._timeline.chunks
-        return sum(chunks[index].count for index in self._indexes(low, high))
+        first, last = range_loops.index_of(self.chunks, low), range_loops.index_of(self.chunks, high)
+        return sum(chunk.count for chunk in self.chunks[first : last + 1])
 
     def count(self) -> int:
-        index = self._timeline.index_of(self.earliest)
-        expired = bisect_left(self._decoded(index)[0], self.earliest) if self.earliest else 0
-        return sum(chunk.count for chunk in self._timeline.chunks[index:]) - expired
+        index = range_loops.index_of(self.chunks, self.earliest)
+        expired = bisect_left(self.decoded(index)[0], self.earliest) if self.earliest else 0
+        return sum(chunk.count for chunk in self.chunks[index:]) - expired

@@ -1,20 +1,21 @@
+# cython: annotation_typing=False
 """Adds and deletes samples. Replicas get the timestamp in place of `*`."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from itertools import chain
-from math import isnan, nan
 
 from shoal.node.modules.time_series.compaction import follow_append, follow_change
 from shoal.node.modules.time_series.late_runs import LateRuns
-from shoal.node.modules.time_series.loops import sample_text_loops
+from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.managing import create_for_sample, default_policy
 from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
-from shoal.node.modules.time_series.series import COUNTED_BITS, WRONG_TYPE, Series, changed_series
+from shoal.node.modules.time_series.series import COUNTED_BITS, POLICIES, WRONG_TYPE, Series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.node.modules.time_series.write_limit import check_change, check_samples
+from shoal.node.modules.time_series.write_limit import ORDINARY_RULES, check_change, check_samples
 from shoal.plugin import Call, CommandError, Database, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
@@ -25,13 +26,12 @@ _BEYOND_RETENTION = (
     " beyond the series retention period is not possible"
 )
 _SHORT_NUMBER = 32
-
-parse_timestamp, parse_value = sample_text_loops.parse_timestamp, sample_text_loops.parse_value
+_NAN = float("nan")
 
 
 def _parse_sample(call: Call, timestamp: bytes, text: bytes) -> Sample:
-    time, value = parse_timestamp(timestamp), parse_value(text)
-    if isnan(value) and text.lower() not in (b"nan", b"-nan", b"+nan"):
+    time, value = sample_text_loops.parse_timestamp(timestamp), sample_text_loops.parse_value(text)
+    if math.isnan(value) and text.lower() not in (b"nan", b"-nan", b"+nan"):
         raise CommandError("ERR TSDB: invalid value")
     return (time if time >= 0 else _present_time(call, timestamp)), value
 
@@ -66,8 +66,12 @@ def _store(
         return True
     if time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
-    if (policy != b"last" or isnan(value)) and (old := _value_at(series, time)) is not None:
-        if isnan(old) != isnan(value) and policy in (b"min", b"max", b"sum") and not call.is_replaying:
+    if (policy != b"last" or math.isnan(value)) and (old := _value_at(series, time)) is not None:
+        if (
+            math.isnan(old) != math.isnan(value)
+            and policy in (b"min", b"max", b"sum")
+            and not call.is_replaying
+        ):
             raise CommandError(_DUPLICATE_NAN)
         value = _merged(policy, old, value)
     if not series.rules:
@@ -94,8 +98,8 @@ def _value_at(series: Series, time: int) -> float | None:
 def _merged(policy: bytes, old: float, new: float) -> float:
     if policy == b"block":
         raise CommandError(_DUPLICATE)
-    if isnan(old) or isnan(new):
-        return old if isnan(new) else new
+    if math.isnan(old) or math.isnan(new):
+        return old if math.isnan(new) else new
     return {b"first": old, b"min": min(new, old), b"max": max(new, old), b"sum": old + new}[policy]
 
 
@@ -105,7 +109,7 @@ def _append(db: Database, key: bytes, series: Series, time: int, value: float, e
     previous, bits = tail.last_time, tail.bits
     if time <= previous or series.ignored_time or not tail.append(time, value):
         return False
-    if series.rules:
+    if not bucket_loops.add_to_open(series.rules, time, value):
         follow_append(db, series, previous, time, value)
     if tail.bits ^ bits < COUNTED_BITS:
         db.changed_in_place(key, event)
@@ -115,15 +119,23 @@ def _append(db: Database, key: bytes, series: Series, time: int, value: float, e
 
 
 def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) -> Reply:
-    db, value = call.db, parse_value(text)
+    db, value = call.db, sample_text_loops.parse_value(text)
     series = db.for_change(key)
-    if type(series) is Series and not (words or isnan(value)):
-        time = call.now_ms if timestamp == b"*" else parse_timestamp(timestamp)
+    if type(series) is Series and not math.isnan(value) and _are_harmless(words):
+        time = call.now_ms if timestamp == b"*" else sample_text_loops.parse_timestamp(timestamp)
         if _append(db, key, series, time, value, "ts.add"):
             if timestamp == b"*" and call.keyspace.is_propagating:
                 call.propagate(b"TS.ADD", key, b"%d" % time, text)
             return time
     return _add(call, key, series, timestamp, text, words)
+
+
+def _are_harmless(words: Sequence[bytes]) -> bool:
+    """An append to an existing series ignores all options, but refuses a wrong ON_DUPLICATE."""
+    for at in range(len(words)):
+        if len(words[at]) == len(b"ON_DUPLICATE") and words[at].upper() == b"ON_DUPLICATE":
+            return at + 1 < len(words) and words[at + 1].lower() in POLICIES
+    return True
 
 
 def _add(
@@ -154,19 +166,24 @@ def add_many(call: Call, *words: bytes) -> Reply:
     """
     if len(words) % 3:
         raise wrong_arity("ts.madd")
-    db, keys, stored = call.db, words[::3], []
-    found = {key: each for key in dict.fromkeys(keys) if type(each := db.peek(key)) is Series}
-    is_one_by_one = any(each.policy is None or each.source in found for each in found.values())
-    check_samples(call, found, keys, words[1::3], not is_one_by_one)
-    runs = None if is_one_by_one else LateRuns(db)
+    db, keys, stored, found, is_one_by_one, runs = call.db, words[::3], [], {}, False, None
+    for key in keys:
+        if key not in found and type(each := db.peek(key)) is Series:
+            found[key] = each
+    for each in found.values():
+        is_one_by_one = is_one_by_one or each.policy is None or each.source in found
+    if not _are_ordinary_appends(found, words, call.now_ms):
+        check_samples(call, found, keys, words[1::3], not is_one_by_one)
+        runs = None if is_one_by_one else LateRuns(db)
     replies: list[Reply] = []
-    for key, timestamp, text in zip(keys, words[1::3], words[2::3], strict=True):
+    for at in range(0, len(words), 3):
+        key, timestamp, text = words[at], words[at + 1], words[at + 2]
         try:
             time, value = _parse_sample(call, timestamp, text)
             if type(series := db.for_change(key)) is not Series:
                 raise CommandError(_NOT_A_SERIES)
             policy = series.policy or default_policy(call)
-            if series.rules or not _append(db, key, series, time, value, "ts.add"):
+            if (runs is not None and series.rules) or not _append(db, key, series, time, value, "ts.add"):
                 if not _store(call, series, time, value, policy, runs):
                     replies.append(series.timeline.tail.last_time)
                     continue
@@ -180,6 +197,21 @@ def add_many(call: Call, *words: bytes) -> Reply:
     if stored and call.keyspace.is_propagating:
         _propagate_samples(call, stored, is_one_by_one)
     return replies
+
+
+def _are_ordinary_appends(found: dict[bytes, Series], words: Sequence[bytes], now_ms: int) -> bool:
+    """Whether no sample is late, and no series has many rules. They then need no limit and no runs."""
+    last = {}
+    for key, series in found.items():
+        if len(series.rules) > ORDINARY_RULES:
+            return False
+        last[key] = series.timeline.tail.last_time
+    for at in range(0, len(words), 3):
+        time = now_ms if words[at + 1] == b"*" else sample_text_loops.parse_timestamp(words[at + 1])
+        if time <= last.get(words[at], -1):
+            return False
+        last[words[at]] = time
+    return True
 
 
 def _propagate_samples(
@@ -208,8 +240,8 @@ def _change_by(
     series = db.for_change(key)
     if series is not None and type(series) is not Series:
         raise CommandError(WRONG_TYPE)
-    change = parse_value(amount) if len(amount) <= _SHORT_NUMBER else nan
-    if isnan(change) or not change:  # an amount may have more forms than a value, and must not underflow
+    change = sample_text_loops.parse_value(amount) if len(amount) <= _SHORT_NUMBER else _NAN
+    if math.isnan(change) or not change:  # an amount may have more forms than a value, and must not underflow
         change = require_float(amount, "ERR TSDB: invalid increase/decrease value")
     time = _time_among(call, Options(command, words)) if words else db.keyspace.now_ms
     if series is None:
@@ -217,7 +249,7 @@ def _change_by(
     tail = series.timeline.tail
     if time < tail.last_time:
         raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
-    if isnan(tail.last_value) and not call.is_replaying:
+    if math.isnan(tail.last_value) and not call.is_replaying:
         raise CommandError("ERR TSDB: cannot increment/decrement NaN value")
     if not _append(db, key, series, time, value := tail.last_value + sign * change, command):
         if not _store(call, series, time, value, b"last"):
@@ -230,7 +262,7 @@ def _change_by(
 
 def _time_among(call: Call, options: Options) -> int:
     (timestamp,) = options.operands(b"TIMESTAMP", 1) if b"TIMESTAMP" in options else (b"*",)
-    time = parse_timestamp(timestamp)
+    time = sample_text_loops.parse_timestamp(timestamp)
     return time if time >= 0 else _present_time(call, timestamp)
 
 

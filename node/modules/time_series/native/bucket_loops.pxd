@@ -12,7 +12,6 @@ ctypedef double* Doubles
 cdef int _MIN, _MAX, _SUM, _AVG, _COUNT, _FIRST, _LAST, _RANGE, _STD_P, _STD_S, _VAR_P, _VAR_S, _TWA
 cdef int _COUNT_NAN, _COUNT_ALL
 cdef double _LARGEST, _NAN
-cdef object _NO_TIMES, _NO_VALUES
 
 
 @cython.final
@@ -28,6 +27,7 @@ cdef class Bucket:
     @cython.locals(copy=Bucket)
     cpdef Bucket copied(self)
 
+    cpdef bint is_weighted(self) noexcept
     cpdef uint64_t start_of(self, uint64_t time) noexcept
     cdef uint64_t _offset_of(self, uint64_t time) noexcept
     cpdef void move_to(self, uint64_t time) noexcept
@@ -65,8 +65,8 @@ cdef class Bucket:
     ) noexcept
 
 
-@cython.locals(bucket=Bucket, buckets=list, columns=dict, batch=tuple, most=Py_ssize_t)
-cpdef dict aggregated(batches, query, reader, neighbor)
+@cython.locals(bucket=Bucket)
+cpdef bint add_to_open(dict rules, uint64_t time, double value) except -1
 
 cdef double _span(uint64_t start, uint64_t end) noexcept
 cpdef double height_at(

@@ -51,6 +51,10 @@ cdef class Chunk:
     @cython.locals(used=int)
     cdef void _put(self, uint64_t number, int width) except *
 
+    cpdef tuple last_sample(self)
+    cpdef words(self)
+    cpdef tuple samples(self)
+
 
 @cython.locals(ones=int, width=int)
 cdef int _ones_for(uint64_t change) except -1
@@ -67,7 +71,3 @@ cpdef Chunk pack(times, values, int64_t size, bint is_compressed)
     block=int, leading=int, trailing=int, index=int64_t, head=uint64_t, ones=int, width=int, sign=uint64_t,
 )
 cpdef tuple unpack(words, bint is_compressed, int64_t count, uint64_t time, double value)
-
-
-@cython.locals(index=int64_t, skipped=int)
-cdef uint64_t _peek(Words data, int64_t length, int64_t at) noexcept

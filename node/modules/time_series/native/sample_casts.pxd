@@ -1,7 +1,8 @@
 # The C version of `sample_casts.py`.
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from libc.stdint cimport uint64_t
+from cpython.bytearray cimport PyByteArray_FromStringAndSize
+from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy
 
 
@@ -36,3 +37,23 @@ cdef inline uint64_t* words(numbers) except NULL:
 
 cdef inline double* doubles(numbers) except NULL:
     return <double*>_contents(numbers)
+
+
+cdef inline uint64_t bits_at(const uint64_t* data, uint64_t length, uint64_t at) noexcept:
+    cdef uint64_t index = at >> 6, skipped = at & 63
+    if index + 1 < length:
+        return data[index] >> skipped | data[index + 1] << 1 << 63 - skipped  # C cannot shift by 64
+    return data[index] >> skipped if index < length else 0
+
+
+cdef inline bytearray buffer(Py_ssize_t size):
+    return PyByteArray_FromStringAndSize(NULL, size)
+
+
+cdef inline Py_ssize_t write(uint8_t* out, Py_ssize_t at, bytes text) except -1:
+    memcpy(out + at, <const char*>text, len(text))
+    return at + len(text)
+
+
+cdef inline bytes start_of(bytearray written, Py_ssize_t size):
+    return (<const char*>written)[:size]

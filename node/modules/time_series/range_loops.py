@@ -1,0 +1,183 @@
+# cython: annotation_typing=False
+"""Walks over the chunks of a range, and collects their samples or buckets. `ranges.py` has the rest."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterator
+from typing import Any
+
+from shoal.node.modules.time_series import bucket_loops, chunk_loops, sample_casts
+
+_MAX_TIME = 0x7FFFFFFFFFFFFFFF
+_NO_TIMES, _NO_VALUES = array("Q"), array("d")
+
+
+class Aggregation:
+    def __init__(self, kinds: list[int], duration: int) -> None:
+        self.kinds, self.duration, self.alignment = kinds, duration, 0
+        self.reports_empty = False
+        self.shift = 0
+        """How long after its start a bucket is reported."""
+
+
+class RangeQuery:
+    def __init__(self, low: int, high: int, is_reversed: bool, has_latest: bool) -> None:
+        self.low, self.high, self.is_reversed, self.has_latest = low, high, is_reversed, has_latest
+        self.count = _MAX_TIME
+        self.aggregation: Aggregation | None = None
+        self.value_range: tuple[float, float] | None = None
+        self.times: frozenset[int] | None = None
+        """Those of FILTER_BY_TS that are in the range."""
+
+    def between(self, low: int, high: int) -> RangeQuery:
+        """Return a copy for another interval."""
+        copy = RangeQuery(low, high, self.is_reversed, self.has_latest)
+        copy.count, copy.aggregation = self.count, self.aggregation
+        copy.value_range, copy.times = self.value_range, self.times
+        return copy
+
+    def is_plain(self) -> bool:
+        """Whether the result is just the stored samples, or the buckets that one aggregator makes of them."""
+        if self.has_latest or self.times is not None or self.value_range is not None:
+            return False
+        how = self.aggregation
+        return how is None or (len(how.kinds) == 1 and not how.reports_empty and not how.shift)
+
+
+def index_of(chunks: list[chunk_loops.Chunk], time: int) -> int:
+    """Return the position of the chunk to which a timestamp belongs."""
+    low = 0
+    middle = high = len(chunks) - 1  # most reads want recent samples
+    while low < high:
+        chunk = chunks[middle]
+        if chunk.first_time <= time:
+            low = middle
+        else:
+            high = middle - 1
+        middle = (low + high + 1) >> 1
+    return low
+
+
+def _count_before(times: array[int], time: int) -> int:
+    time_at, low, high = sample_casts.words(times), 0, len(times)
+    while low < high:
+        middle = (low + high) >> 1
+        if time_at[middle] < time:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+class ChunkReader:
+    """Reads the samples from `earliest` on. It keeps the last chunk of which it has needed only a part."""
+
+    def __init__(self, chunks: list[chunk_loops.Chunk], earliest: int) -> None:
+        self.chunks, self.earliest = chunks, earliest
+        self._chunk: chunk_loops.Chunk | None = None
+
+    def decoded(self, index: int) -> tuple[array[int], array[float]]:
+        chunk = self.chunks[index]
+        if chunk is not self._chunk:
+            self._chunk, self._samples = chunk, chunk.samples()
+        return self._samples
+
+    def _part(self, index: int, low: int, high: int) -> tuple[array[int], array[float]]:
+        chunk = self.chunks[index]
+        if low <= chunk.first_time and chunk.last_time <= high and chunk is not self._chunk:
+            return chunk.samples()
+        times, values = self.decoded(index)
+        part = slice(_count_before(times, low), _count_before(times, high + 1))
+        return times[part], values[part]
+
+    def batches(
+        self, low: int, high: int, is_reversed: bool = False
+    ) -> Iterator[tuple[array[int], array[float]]]:
+        """Yield the samples from `low` to `high`, a chunk at a time. The caller may change them."""
+        return _Batches(self, low, high, is_reversed) if low <= high else iter(())  # `high` may be -1
+
+    def read(self, query: RangeQuery) -> tuple[array[int], array[float]]:
+        """Answer a plain query."""
+        batches = _Batches(self, query.low, query.high, query.is_reversed)
+        if query.aggregation is None:
+            return joined(batches, query.count)
+        return limited(
+            aggregated(batches, query, query.aggregation, self)[query.aggregation.kinds[0]], query.count
+        )
+
+
+class _Batches:
+    def __init__(self, reader: ChunkReader, low: int, high: int, is_reversed: bool) -> None:
+        self._reader, self._low, self._high, self._is_reversed = reader, low, high, is_reversed
+        self._low = max(self._low, self._reader.earliest)
+        self._first = index_of(self._reader.chunks, self._low)
+        self._last = index_of(self._reader.chunks, self._high)
+
+    def __iter__(self) -> _Batches:
+        return self
+
+    def __next__(self) -> tuple[array[int], array[float]]:
+        while self._first <= self._last:
+            if self._is_reversed:
+                batch = self._reader._part(self._last, self._low, self._high)
+                self._last -= 1
+                batch[0].reverse()
+                batch[1].reverse()
+            else:
+                batch = self._reader._part(self._first, self._low, self._high)
+                self._first += 1
+            if len(batch[0]):
+                return batch
+        raise StopIteration
+
+
+def limited(samples: tuple[array[int], array[float]], count: int) -> tuple[array[int], array[float]]:
+    times, values = samples
+    if len(times) > count:
+        del times[count:], values[count:]
+    return samples
+
+
+def joined(batches: Iterator[tuple[array[int], array[float]]], count: int) -> tuple[array[int], array[float]]:
+    """Return the first `count` samples."""
+    times, values = next(batches, None) or (_NO_TIMES[:], _NO_VALUES[:])
+    while len(times) < count and (more := next(batches, None)):
+        times += more[0]
+        values += more[1]
+    return limited((times, values), count)
+
+
+def aggregated(
+    batches: Iterator[tuple[array[int], array[float]]],
+    query: RangeQuery,
+    aggregation: Aggregation,
+    reader: Any,
+) -> dict[int, tuple[array[int], array[float]]]:
+    """Return the buckets of each aggregator. The samples are decoded once for all."""
+    batch, buckets, columns = next(batches, None), [], {}
+    for kind in aggregation.kinds:
+        if batch is not None and kind not in columns:
+            bucket = bucket_loops.Bucket(kind, aggregation.duration, aggregation.alignment)
+            bucket.earliest, bucket.latest = query.low, query.high
+            bucket.move_to(batch[0][0])
+            if bucket.is_weighted() and (previous := reader.neighbor(bucket, query.is_reversed)):
+                bucket.precede(previous[0], previous[1])
+            buckets.append(bucket)
+        columns[kind] = _NO_TIMES[:], _NO_VALUES[:]
+    while batch is not None:
+        most = 0
+        for bucket in buckets:
+            starts, results = columns[bucket.kind]
+            bucket.aggregate(batch[0], batch[1], starts, results)
+            most = max(most, len(starts))
+        if most >= query.count:
+            return columns
+        batch = next(batches, None)
+    for bucket in buckets:
+        if bucket.count:
+            starts, results = columns[bucket.kind]
+            following = reader.neighbor(bucket, not query.is_reversed) if bucket.is_weighted() else None
+            starts.append(bucket.start)
+            results.append(bucket.close(following[0], following[1]) if following else bucket.result())
+    return columns
