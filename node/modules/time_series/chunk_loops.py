@@ -164,7 +164,15 @@ class Chunk:
 
     def samples(self) -> tuple[array[int], array[float]]:
         """Return the timestamps and the values."""
-        return unpack(self.words(), self.is_compressed, self.count, self.first_time, self.first_value)
+        return unpack(
+            self.full_words,
+            self.is_compressed,
+            self.count,
+            self.first_time,
+            self.first_value,
+            self.last_word,
+            self.bits & 63,
+        )
 
 
 def _ones_for(change: int) -> int:
@@ -194,11 +202,20 @@ def pack(times: array[int], values: array[float], size: int, is_compressed: bool
 
 
 def unpack(
-    words: array[int], is_compressed: bool, count: int, time: int, value: float
+    words: array[int],
+    is_compressed: bool,
+    count: int,
+    time: int,
+    value: float,
+    rest: int = 0,
+    rest_bits: int = 0,
 ) -> tuple[array[int], array[float]]:
-    """Decode `count` samples, of which the first is given. RESTORE lets clients send any words."""
+    """Decode `count` samples, of which the first is given. RESTORE lets clients send any words.
+
+    `rest` has the bits after the last whole word.
+    """
     data, length = sample_casts.words(words), len(words)
-    if not 0 <= count <= (length * 32 + 1 if is_compressed else length >> 1):
+    if not 0 <= count <= (length * 32 + (rest_bits >> 1) + 1 if is_compressed else length >> 1):
         raise ValueError("a chunk is too short for its samples")
     if not is_compressed:
         return words[: 2 * count : 2], array("d", words[1 : 2 * count : 2].tobytes())
@@ -208,15 +225,17 @@ def unpack(
         time_at[0], value_at[0] = time, value
     bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
     for index in range(1, count):
-        head = sample_casts.bits_at(data, length, at)
+        head = sample_casts.bits_at(data, length, rest, at)
         if head & 1:
             ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
             at += min(ones + 1, _WIDEST)
             width = _WIDTHS[ones]
             sign = _ONE << width - 1
-            step = (step + (_low_bits(sample_casts.bits_at(data, length, at), width) ^ sign) - sign) & _ALL
+            step = (
+                step + (_low_bits(sample_casts.bits_at(data, length, rest, at), width) ^ sign) - sign
+            ) & _ALL
             at += width
-            head = sample_casts.bits_at(data, length, at)
+            head = sample_casts.bits_at(data, length, rest, at)
         else:
             at, head = at + 1, head >> 1
         at += 2 if head & 1 else 1
@@ -226,11 +245,11 @@ def unpack(
             at += _PLACE_BITS
         if head & 1:
             # `head` has at least 63 bits.
-            head = sample_casts.bits_at(data, length, at) if head & 2 or block > 61 else head >> 2
+            head = sample_casts.bits_at(data, length, rest, at) if head & 2 or block > 61 else head >> 2
             bits ^= _low_bits(head, block) << trailing & _ALL
             at += block
         time = (time + step) & _ALL
         time_at[index], value_at[index] = time, sample_casts.double_of(bits)
-    if at > length * 64:
+    if at > length * 64 + rest_bits:
         raise ValueError("a chunk is too short for its samples")
     return times, values

@@ -98,7 +98,7 @@ class ChunkReader:
         return _Batches(self, low, high, is_reversed) if low <= high else iter(())  # `high` may be -1
 
     def read(self, query: RangeQuery) -> tuple[array[int], array[float]]:
-        """Answer a plain query."""
+        """Answer a plain query. A weighted average needs `neighbor` of the subclass in `timeline.py`."""
         batches = _Batches(self, query.low, query.high, query.is_reversed)
         if query.aggregation is None:
             return joined(batches, query.count)

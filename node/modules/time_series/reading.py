@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
-from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops
+from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops, sample_text_loops
 from shoal.node.modules.time_series.managing import default_policy
 from shoal.node.modules.time_series.options import wrong_arity
 from shoal.node.modules.time_series.range_query import RangeParser
 from shoal.node.modules.time_series.ranges import read_range
-from shoal.node.modules.time_series.replies import by_key, encode_samples, labels_reply, sample_reply
+from shoal.node.modules.time_series.replies import by_key, encode_samples, labels_reply
 from shoal.node.modules.time_series.series import Series, as_series
 from shoal.plugin import Call, CommandError, Encodable, Reply, Status
 
@@ -21,11 +21,15 @@ def get(call: Call, key: bytes, *words: bytes) -> Reply:
         raise wrong_arity("ts.get")
     series = call.db.read(key)
     if type(series) is Series and not words:
-        return sample_reply(call, series.timeline.tail.last_sample())
-    series = as_series(series)
-    if words[0].upper() != b"LATEST":
-        raise CommandError("ERR TSDB: wrong 3rd argument")
-    return sample_reply(call, open_bucket(call.db, series) or series.timeline.tail.last_sample())
+        sample = series.timeline.tail.last_sample()
+    else:
+        series = as_series(series)
+        if words[0].upper() != b"LATEST":
+            raise CommandError("ERR TSDB: wrong 3rd argument")
+        sample = open_bucket(call.db, series) or series.timeline.tail.last_sample()
+    if sample is None or call.protocol == 3:
+        return sample or []
+    return [sample[0], Status(sample_text_loops.value_text(sample[1]))]
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:

@@ -7,17 +7,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from shoal.node.modules.time_series.loops import sample_text_loops
-from shoal.node.modules.time_series.timeline import Sample
-from shoal.plugin import Call, Encodable, Pairs, Reply, Status
+from shoal.plugin import Call, Encodable, Pairs, Reply
 
 _SAMPLES_AT_ONCE = 1024
 _framed = sample_text_loops.frame_samples
-
-
-def sample_reply(call: Call, sample: Sample | None) -> Reply:
-    if sample is None or call.protocol == 3:
-        return sample or []
-    return [sample[0], Status(sample_text_loops.value_text(sample[1]))]
 
 
 def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:

@@ -33,12 +33,13 @@ def doubles(numbers: array[float]) -> array[float]:
     return numbers
 
 
-def bits_at(data: array[int], length: int, at: int) -> int:
-    """Return 64 bits from a position in so many words. Those beyond the end are 0."""
+def bits_at(data: array[int], length: int, rest: int, at: int) -> int:
+    """Return 64 bits from a position in so many words. They are followed by `rest`, and then by zeros."""
     index = at >> 6
-    if index + 1 < length:
-        return (data[index + 1] << 64 | data[index]) >> (at & 63) & 0xFFFFFFFFFFFFFFFF
-    return data[index] >> (at & 63) if index < length else 0
+    if index >= length:
+        return rest >> (at & 63) if index == length else 0
+    following = data[index + 1] if index + 1 < length else rest
+    return (following << 64 | data[index]) >> (at & 63) & 0xFFFFFFFFFFFFFFFF
 
 
 def buffer(size: int) -> bytearray:

@@ -64,7 +64,7 @@ def _store(
         if series.rules:
             follow_append(db, series, previous, time, value)
         return True
-    if time < series.earliest:
+    if time < previous and time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention")
     if (policy != b"last" or math.isnan(value)) and (old := _value_at(series, time)) is not None:
         if (

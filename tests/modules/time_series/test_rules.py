@@ -249,3 +249,9 @@ def test_late_samples_in_one_command_give_the_same_as_one_by_one(name):
             assert samples(together, key, "LATEST") == samples(apart, key, "LATEST")
     catch_up()
     assert replica("DEBUG", "DIGEST") == together("DEBUG", "DIGEST")
+
+
+def test_samples_in_order_close_their_buckets_within_one_command(node):
+    times = [12, 19, 20, 21, 35]
+    assert node("TS.MADD", *[word for time in times for word in ("raw", time, 1)]) == times
+    assert samples(node, "sums", "LATEST") == {0: 2, 10: 3, 20: 2, 30: 1}

@@ -51,8 +51,6 @@ cdef class Chunk:
     @cython.locals(used=int)
     cdef void _put(self, uint64_t number, int width) except *
 
-    cpdef tuple last_sample(self)
-    cpdef words(self)
     cpdef tuple samples(self)
 
 
@@ -70,4 +68,6 @@ cpdef Chunk pack(times, values, int64_t size, bint is_compressed)
     data=Words, length=int64_t, time_at=Words, value_at=Doubles, bits=uint64_t, at=int64_t, step=uint64_t,
     block=int, leading=int, trailing=int, index=int64_t, head=uint64_t, ones=int, width=int, sign=uint64_t,
 )
-cpdef tuple unpack(words, bint is_compressed, int64_t count, uint64_t time, double value)
+cpdef tuple unpack(
+    words, bint is_compressed, int64_t count, uint64_t time, double value, uint64_t rest=*, int rest_bits=*
+)

@@ -39,11 +39,12 @@ cdef inline double* doubles(numbers) except NULL:
     return <double*>_contents(numbers)
 
 
-cdef inline uint64_t bits_at(const uint64_t* data, uint64_t length, uint64_t at) noexcept:
+cdef inline uint64_t bits_at(const uint64_t* data, uint64_t length, uint64_t rest, uint64_t at) noexcept:
     cdef uint64_t index = at >> 6, skipped = at & 63
-    if index + 1 < length:
-        return data[index] >> skipped | data[index + 1] << 1 << 63 - skipped  # C cannot shift by 64
-    return data[index] >> skipped if index < length else 0
+    if index >= length:
+        return rest >> skipped if index == length else 0
+    cdef uint64_t following = data[index + 1] if index + 1 < length else rest
+    return data[index] >> skipped | following << 1 << 63 - skipped  # C cannot shift by 64
 
 
 cdef inline bytearray buffer(Py_ssize_t size):
