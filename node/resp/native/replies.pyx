@@ -113,6 +113,9 @@ cdef bint _write_compound(Buffer* out, reply, int resp, int depth) except -1:
         for part in reply.parts:
             append(out, slice_of(<bytes?>part))
         return True
+    if kind is Encodable and len(parts := reply.parts) == 1 and len(parts[0]) <= MAX_STRING_BYTES:
+        append(out, slice_of(<bytes?>parts[0]))
+        return True
     if kind is Encodable and depth > 1:
         append(out, slice_of(<bytes?>reply.encode(resp)))
         return True
