@@ -60,12 +60,11 @@ def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
 )
 def pfcount(call: Call, *keys: bytes) -> Reply:
     if len(keys) > 1:
-        return hyperloglog.estimate(_union(call, keys)[0])
+        return _union(call, keys).count()
     value = call.db.view_string(keys[0])
     if value is None:
         return 0
-    _require_sketch(value)
-    cardinality = hyperloglog.known_cardinality(value)
+    cardinality = hyperloglog.known_cardinality(_mutable_sketch(value))
     if cardinality is None:
         sketch = bytearray(value)
         try:
@@ -93,43 +92,33 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
     arguments=(key_arg("destkey"), key_arg("sourcekey", spec=1, multiple=True)),
 )
 def pfmerge(call: Call, destination: bytes, *sources: bytes) -> Reply:
-    ranks, any_dense = _union(call, (destination, *sources))
+    union = _union(call, (destination, *sources))
     found = call.db.change_string(destination)
     sketch = hyperloglog.empty() if found is None else _mutable_sketch(found)
-    if any_dense:
-        hyperloglog.set_ranks(sketch, ranks)
-    else:
-        hyperloglog.raise_all(sketch, ranks, call.encoding_limits.hll_sparse_max_bytes)
+    union.store_in(sketch, call.encoding_limits.hll_sparse_max_bytes)
     hyperloglog.invalidate(sketch)
     write_back(call.db, destination, sketch)
     call.db.changed(destination, "pfadd")
     return OK
 
 
-def _union(call: Call, keys: tuple[bytes, ...]) -> tuple[bytearray, bool]:
-    """The greatest rank of each register in any of the keys, and whether one of them is dense."""
-    ranks, any_dense = bytearray(REGISTERS), False
+def _union(call: Call, keys: tuple[bytes, ...]) -> hyperloglog.Union:
+    union = hyperloglog.Union()
     for key in keys:
         value = call.db.view_string(key)
         if value is not None:
-            sketch = _mutable_sketch(value)
-            any_dense = any_dense or not hyperloglog.is_sparse(sketch)
             try:
-                hyperloglog.merge_into(ranks, sketch)
+                union.add(_mutable_sketch(value))
             except CorruptSketchError:
                 raise CommandError(CORRUPT) from None
-    return ranks, any_dense
-
-
-def _require_sketch(value: StringValue) -> None:
-    if not hyperloglog.is_sketch(value):
-        raise CommandError(NO_SKETCH)
+    return union
 
 
 def _mutable_sketch(value: StringValue) -> bytearray:
     """Return the sketch as a `bytearray`. Raises CommandError if the string is not a sketch."""
-    _require_sketch(value)
-    return hyperloglog.as_bytearray(value)
+    if (sketch := hyperloglog.as_sketch(value)) is None:
+        raise CommandError(NO_SKETCH)
+    return sketch
 
 
 # --- debugging -------------------------------------------------------------------------------------

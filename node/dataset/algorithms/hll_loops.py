@@ -34,6 +34,7 @@ _UINT64_MAX = 0xFFFFFFFFFFFFFFFF
 _INT64_MAX = 0x7FFFFFFFFFFFFFFF
 _TOP_BITS = 0x8080808080808080
 _LOW_6_OF_16, _LOW_12_OF_32 = 0x003F003F003F003F, 0x00000FFF00000FFF
+_TOP_BITS_OF_6 = 0x8208208208200000
 _ALPHA = 0.721347520444481703680  # 1 / (2 ln 2)
 
 # By the first byte of a run. A CPU cannot predict whether the next one is a ZERO or a VAL.
@@ -207,6 +208,28 @@ def describe(sketch: bytearray) -> bytes:
     return " ".join(words).encode()
 
 
+# --- dense sketches ----------------------------------------------------------------------------------
+
+
+def merged(sketch: bytearray, other: bytearray) -> bytearray:
+    """Return the union of two dense sketches, with the header of the first. The registers stay packed.
+
+    A word has eight of them above two more bytes, which the next word overwrites. The subtraction compares
+    the lower five bits of each register, and that decides unless their top bits differ.
+    """
+    if not (_is_dense(sketch) and _is_dense(other)):
+        raise ValueError("both sketches must be dense")
+    union = sketch[:]
+    data, other_data, out, tops = sketch, other, union, _TOP_BITS_OF_6
+    lows = tops - (tops >> 5)
+    for at in range(_DENSE_SIZE - 8, _HEADER_SIZE - 8, -6):
+        old, new = word_casts.load(data, at), word_casts.load(other_data, at)
+        changed, gain = old ^ new, (new | tops) - (old & lows)
+        wins = (gain ^ (gain ^ new) & changed) & tops
+        word_casts.store(out, at, old ^ changed & (wins | wins - (wins >> 5)))
+    return union
+
+
 # --- all registers: `ranks` has a byte for each ------------------------------------------------------
 
 
@@ -317,15 +340,20 @@ def count(sketch: bytearray) -> int:
 
 
 def estimate(ranks: bytearray) -> int:
-    """Estimate the cardinality from the ranks."""
+    """Estimate the cardinality from the ranks. Most are 0 if they come from sparse sketches."""
     _require_all(ranks)
-    data = ranks
+    data, empty = ranks, 0
     tallies = [0] * 256
-    for register in range(0, _REGISTERS, 4):
-        tallies[data[register] & 63] += 1
-        tallies[64 + (data[register + 1] & 63)] += 1
-        tallies[128 + (data[register + 2] & 63)] += 1
-        tallies[192 + (data[register + 3] & 63)] += 1
+    for first in range(0, _REGISTERS, 8):
+        if not word_casts.load(data, first):
+            empty += 8
+            continue
+        for register in range(first, first + 8, 4):
+            tallies[data[register] & 63] += 1
+            tallies[64 + (data[register + 1] & 63)] += 1
+            tallies[128 + (data[register + 2] & 63)] += 1
+            tallies[192 + (data[register + 3] & 63)] += 1
+    tallies[0] += empty
     return _from_tallies(tallies)
 
 

@@ -11,7 +11,7 @@ ctypedef uint8_t* Output
 
 cdef int _REGISTERS, _HEADER_SIZE, _DENSE_SIZE, _ENCODING_AT, _RANK_MAX, _RANK_MAX_SPARSE
 cdef int _XZERO, _VAL, _ZERO_MAX, _VAL_MAX, _RUNS_TO_JOIN, _NO_ROOM
-cdef uint64_t _SEED, _MULTIPLIER, _UINT64_MAX, _TOP_BITS, _LOW_6_OF_16, _LOW_12_OF_32
+cdef uint64_t _SEED, _MULTIPLIER, _UINT64_MAX, _TOP_BITS, _TOP_BITS_OF_6, _LOW_6_OF_16, _LOW_12_OF_32
 cdef int64_t _INT64_MAX
 cdef double _ALPHA
 cdef int[256] _RANKS, _SPANS
@@ -60,6 +60,13 @@ cpdef void check_runs(bytearray sketch) except *
 
 
 @cython.locals(
+    union=bytearray, data=Input, other_data=Input, out=Output, at=Py_ssize_t, tops=uint64_t, lows=uint64_t,
+    old=uint64_t, new=uint64_t, changed=uint64_t, gain=uint64_t, wins=uint64_t,
+)
+cpdef bytearray merged(bytearray sketch, bytearray other)
+
+
+@cython.locals(
     data=Input, out=Output, size=Py_ssize_t, at=Py_ssize_t, group=Py_ssize_t, first=int, register=int,
     new=uint64_t, rank=int, span=int,
 )
@@ -92,7 +99,7 @@ cdef void _require_all(bytearray ranks) except *
 cpdef int64_t count(bytearray sketch) except -1
 
 
-@cython.locals(data=Input, tallies=cython.int[256], register=int)
+@cython.locals(data=Input, tallies=cython.int[256], first=Py_ssize_t, register=Py_ssize_t, empty=int)
 cpdef int64_t estimate(bytearray ranks) except -1
 
 

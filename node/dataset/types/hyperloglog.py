@@ -52,7 +52,14 @@ def describe(data: bytes | bytearray, start: int = HEADER_SIZE) -> bytes:
 
 def is_sketch(data: bytes | bytearray) -> bool:
     """Whether the header and size are valid. Sparse registers may still turn out to be corrupt."""
-    return data.startswith(_MAGIC) and hll_loops.is_sketch(as_bytearray(data))
+    return as_sketch(data) is not None
+
+
+def as_sketch(data: bytes | bytearray) -> bytearray | None:
+    """Return the data as a `bytearray` if `is_sketch`. A string of another kind is not copied."""
+    if isinstance(data, bytearray):
+        return data if hll_loops.is_sketch(data) else None
+    return as_sketch(bytearray(data)) if data.startswith(_MAGIC) else None
 
 
 def is_sparse(data: bytes | bytearray) -> bool:
@@ -81,6 +88,38 @@ def ranks_of(sketch: bytes | bytearray) -> bytearray:
     ranks = bytearray(REGISTERS)
     merge_into(ranks, as_bytearray(sketch))
     return ranks
+
+
+class Union:
+    """Dense sketches are merged as they are, and sparse ones as ranks. No sketch may change meanwhile."""
+
+    _dense: bytearray | None = None
+    _ranks: bytearray | None = None
+
+    def add(self, sketch: bytearray) -> None:
+        """Raises CorruptSketchError for invalid sparse runs."""
+        if sketch[_ENCODING_AT] == SPARSE:
+            self._ranks = self._ranks or bytearray(REGISTERS)
+            merge_into(self._ranks, sketch)
+        else:
+            self._dense = sketch if self._dense is None else hll_loops.merged(self._dense, sketch)
+
+    def count(self) -> int:
+        if self._ranks is None:
+            return 0 if self._dense is None else count(self._dense)
+        if self._dense is not None:
+            merge_into(self._ranks, self._dense)
+        return estimate(self._ranks)
+
+    def store_in(self, sketch: bytearray, sparse_max_bytes: int) -> None:
+        """The sketch is empty or was added. It becomes dense if any of them is."""
+        if self._dense is not None and self._ranks is not None:
+            merge_into(self._ranks, self._dense)
+            set_ranks(sketch, self._ranks)
+        elif self._dense is not None:
+            sketch[HEADER_SIZE:], sketch[_ENCODING_AT] = self._dense[HEADER_SIZE:], DENSE
+        elif self._ranks is not None:
+            raise_all(sketch, self._ranks, sparse_max_bytes)
 
 
 def invalidate(sketch: bytearray) -> None:

@@ -64,6 +64,22 @@ def test_merging_takes_the_maximum_of_each_register() -> None:
     assert merged == bytes(map(max, *ranks))
 
 
+@pytest.mark.parametrize("kinds", ["", "d", "s", "dd", "ds", "sdd", "ss"])
+def test_a_union_of_dense_and_sparse_sketches_has_the_greatest_ranks(kinds: str) -> None:
+    rng, union, expected = Random(5), hyperloglog.Union(), bytearray(hyperloglog.REGISTERS)
+    for kind in kinds:
+        sketch = hyperloglog.empty()
+        hyperloglog.add(sketch, [rng.randbytes(8) for _ in range(100)], 3000)
+        if kind == "d":
+            hyperloglog.set_ranks(sketch, bytearray(rng.choices(range(64), k=hyperloglog.REGISTERS)))
+        expected = bytearray(map(max, expected, hyperloglog.ranks_of(sketch)))
+        union.add(sketch)
+    assert union.count() == hyperloglog.estimate(expected)
+    union.store_in(stored := hyperloglog.empty(), 3000)
+    assert hyperloglog.ranks_of(stored) == expected
+    assert hyperloglog.is_sparse(stored) == ("d" not in kinds)
+
+
 @pytest.mark.parametrize(
     "runs", [b"", b"\x7f", b"\x7f\xfe", b"\x7f\xff\x83", b"\x7f\xfe\x83", b"\x7f\xff" * 9, b"\xff" * 5000]
 )
