@@ -97,10 +97,11 @@ def arscan(call: Call, key: bytes, first: bytes, last: bytes, *options: bytes) -
     limit = parse_limit(options[1]) if options else INT64_MAX
     found: list[Reply] = []
     for indexes, texts in read_array(call, key).runs(start, end):
-        for rank, text in enumerate(texts):
-            found.append([index_reply(indexes[rank]), text])
-            if len(found) == limit:
-                return found
+        is_signed = max(indexes[0], indexes[-1]) <= INT64_MAX
+        wanted = texts[: limit - len(found)]
+        found += zip(indexes if is_signed else map(index_reply, indexes), wanted, strict=False)
+        if len(found) == limit:
+            break
     return found
 
 

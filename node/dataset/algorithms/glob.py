@@ -17,6 +17,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
+from itertools import groupby
 from typing import TYPE_CHECKING
 
 from shoal.node.implementation import IS_COMPILED
@@ -28,6 +29,8 @@ else:
 
 CACHED_PATTERNS = 256
 MAX_NESTED_STARS = 1000
+PIECES_WITH_MASKS = 8
+"""So many pieces of a long pattern keep their masks, of which each can have 256."""
 
 ByteSet = int
 """The bytes that match at one position: bit N for byte N."""
@@ -147,18 +150,17 @@ def _bytes_in(members: ByteSet) -> bytes:
 
 
 def _shift_and_matcher(pieces: list[Piece]) -> Callable[[bytes], bool]:
-    first, *others = pieces
+    first, last = pieces[0], pieces[-1]
+    if len(pieces) == 1:
+        return lambda text: len(text) == len(first) and _matches_prefix(first, text)
+    inner = [_Finder(piece, at < PIECES_WITH_MASKS) for at, piece in enumerate(filter(None, pieces[1:-1]))]
 
     def full_match(text: bytes) -> bool:
-        if not others:
-            return len(text) == len(first) and _matches_prefix(first, text)
-        *inner, last = others
-        end = len(text) - len(last)
-        if not (_matches_prefix(first, text) and _matches_prefix(last, text[end:])):
+        position, end = len(first), len(text) - len(last)
+        if (first and not _matches_prefix(first, text)) or (last and not _matches_prefix(last, text[end:])):
             return False
-        position = len(first)
-        for piece in filter(None, inner):
-            position = _end_of_first_match(piece, text, position, end)
+        for finder in inner:
+            position = finder.end_of_first_match(text, position, end)
             if not position:
                 return False
         return position <= end
@@ -171,23 +173,43 @@ def _matches_prefix(piece: Piece, text: bytes) -> bool:
     return all(members >> byte & 1 for members, byte in zip(piece, text, strict=False))
 
 
-def _end_of_first_match(piece: Piece, text: bytes, start: int, end: int) -> int:
-    """Return the end of the piece's first match in `text[start:end]`, or 0 if there is none.
+class _Finder:
+    """Finds a piece. Its longest run of literal bytes rules out most texts and positions at once."""
 
-    Bit N of `prefixes` is set if the first N + 1 bytes of the piece match up to the current position. Each
-    byte of the text extends all prefixes at once and keeps those that still match.
-    """
-    accepting: dict[int, int] = {}
-    whole = 1 << len(piece) - 1
-    prefixes = 0
-    for position in range(start, end):
-        byte = text[position]
-        if byte not in accepting:
-            accepting[byte] = _position_mask(byte, piece)
-        prefixes = (prefixes << 1 | 1) & accepting[byte]
-        if prefixes & whole:
-            return position + 1
-    return 0
+    __slots__ = ("_accepting", "_literal", "_offset", "_piece")
+
+    def __init__(self, piece: Piece, keeps_masks: bool) -> None:
+        self._piece, self._literal, self._offset = piece, b"", 0
+        self._accepting: dict[int, int] | None = {} if keeps_masks else None
+        position = 0
+        for choices, group in groupby(piece, int.bit_count):
+            run = list(group)
+            if choices == 1 and len(run) > len(self._literal):
+                self._literal, self._offset = bytes([only.bit_length() - 1 for only in run]), position
+            position += len(run)
+
+    def end_of_first_match(self, text: bytes, start: int, end: int) -> int:
+        """Return the end of the piece's first match in `text[start:end]`, or 0 if there is none.
+
+        Bit N of `prefixes` is set if the first N + 1 bytes of the piece match up to the current position.
+        Each byte of the text extends all prefixes at once and keeps those that still match.
+        """
+        piece, found = self._piece, text.find(self._literal, start + self._offset, end)
+        if found < 0:
+            return 0
+        if len(self._literal) == len(piece):
+            return found + len(piece)
+        accepting = {} if self._accepting is None else self._accepting
+        whole = 1 << len(piece) - 1
+        prefixes = 0
+        for position in range(found - self._offset, end):
+            byte = text[position]
+            if byte not in accepting:
+                accepting[byte] = _position_mask(byte, piece)
+            prefixes = (prefixes << 1 | 1) & accepting[byte]
+            if prefixes >= whole:
+                return position + 1
+        return 0
 
 
 def _position_mask(byte: int, piece: Sequence[ByteSet]) -> int:

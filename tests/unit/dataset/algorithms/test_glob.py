@@ -108,6 +108,7 @@ HOSTILE = {
     "classes behind a star": b"*" + b"[^b]" * 25_000 + b"*b",
     "escapes behind a star": b"*" + rb"\a" * 25_000 + b"b*",
     "any byte behind a star": b"*" + b"?" * 25_000 + b"b*",
+    "a literal that is everywhere": b"*" + b"a" * 25_000 + b"[bc]*",
     "one long class": b"*[" + b"bcd" * 16_000 + b"]*",
     "many long pieces": b"*" + b"*".join([b"a" * 50 + b"?"] * 900) + b"*b",
 }
@@ -118,6 +119,13 @@ def test_hostile_patterns_do_not_cause_backtracking(pattern: bytes) -> None:
     """A backtracking matcher would never finish, and compiling these as regexes would take a minute."""
     assert not glob_match(pattern, b"a" * 50_000)
     assert glob_match(pattern.replace(b"bcd", b"abc"), b"a" * 50_000) == (b"bcd" in pattern)
+
+
+def test_a_long_pattern_builds_each_mask_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    pattern, text = b"*[0-9]" + b"ab" * 40 + b"?c*", b"x" + b"ab" * 40 + b"7" + b"ab" * 40 + b"xc"
+    assert glob_match(pattern, text)
+    monkeypatch.delattr(glob, "_position_mask")
+    assert select_matching(pattern, [text[:-1], text[81:], text[82:] + b"x"]) == [text[81:]]
 
 
 def test_a_pattern_longer_than_the_text_is_never_compiled() -> None:
