@@ -93,6 +93,8 @@ def _calculate(
 
 
 def _operand(call: Call, text: bytes) -> float:
+    if text.isdigit() and len(text) < 19 and text >= b"1":  # most are integers, with no zero in front
+        return int(text)
     if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
         raise CommandError("bad input number")
     return as_number(text)

@@ -79,10 +79,12 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
     if len(pairs) % 2:
         raise wrong_count("cms.incrby")
     sketch = _existing(call.db.change_as(key, CountMinSketch))
-    amounts = list(map(_amount, pairs[1::2]))
-    require_work(call, pairs[::2], PER_ROW * sketch.depth, sketch.depth)
-    counts = list(map(sketch.add, pairs[::2], amounts))
+    items, amounts = pairs[::2], [*map(_amount, pairs[1::2])]
+    require_work(call, items, PER_ROW * sketch.depth, sketch.depth)
+    counts = [*map(sketch.add, items, amounts)]
     call.db.changed_in_place(key, "cms.incrby")
+    if UINT32_MAX not in counts:
+        return counts
     return [count if count < UINT32_MAX else CommandError("CMS: INCRBY overflow") for count in counts]
 
 

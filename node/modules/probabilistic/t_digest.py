@@ -73,6 +73,17 @@ class TDigest(ModuleValue):
         if means:
             self.minimum, self.maximum = min(self.minimum, min(means)), max(self.maximum, max(means))
 
+    def add_one(self, value: float) -> None:
+        """A quicker `add` for one observation, which is what most commands have."""
+        self.view = None
+        if len(self.centroids.means) >= capacity_for(self.compression) - 1:
+            self.compress()
+        self.centroids.means.append(value)
+        self.centroids.weights.append(1.0)
+        self.centroids.total += 1.0
+        if not self.minimum <= value <= self.maximum:
+            self.minimum, self.maximum = min(self.minimum, value), max(self.maximum, value)
+
     def copied(self) -> Self:
         copy = type(self)(self.compression)
         copy.minimum, copy.maximum, copy.centroids = self.minimum, self.maximum, self.centroids.copied()

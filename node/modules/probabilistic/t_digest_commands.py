@@ -84,7 +84,10 @@ def add(call: Call, key: bytes, *texts: bytes) -> Reply:
         digest.compress()
         call.propagate(b"TDIGEST.CDF", key, b"0")
         call.propagate(b"TDIGEST.ADD", key, *texts)
-    digest.add(values, [1.0] * len(values))
+    if len(values) == 1:
+        digest.add_one(values[0])
+    else:
+        digest.add(values, [1.0] * len(values))
     call.db.changed(key, "tdigest.add", len(values))
     return OK
 
