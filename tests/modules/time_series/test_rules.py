@@ -255,3 +255,11 @@ def test_samples_in_order_close_their_buckets_within_one_command(node):
     times = [12, 19, 20, 21, 35]
     assert node("TS.MADD", *[word for time in times for word in ("raw", time, 1)]) == times
     assert samples(node, "sums", "LATEST") == {0: 2, 10: 3, 20: 2, 30: 1}
+
+
+def test_an_append_ignores_its_options_unless_the_policy_is_wrong(node):
+    assert node("TS.ADD", "raw", 12, 1, "RETENTION", 1, "on_duplicate", "MAX") == 12
+    for policy in ((), ("newest",)):
+        with pytest.raises(AssertionError, match="DUPLICATE_POLICY"):
+            node("TS.ADD", "raw", 13, 1, "on_duplicate", *policy)
+    assert list(samples(node, "raw")) == [1, 2, 11, 12]
