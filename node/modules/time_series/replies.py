@@ -4,32 +4,20 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from typing import Any
 
 from shoal.node.modules.time_series.loops import sample_text_loops
-from shoal.node.modules.time_series.timeline import Sample, Samples
-from shoal.plugin import Call, Encodable, Pairs, Reply, Status
+from shoal.plugin import Call, Encodable, Pairs, Reply
 
 _SAMPLES_AT_ONCE = 1024
 _framed = sample_text_loops.frame_samples
-
-
-def samples_reply(samples: Samples) -> Reply:
-    return Encodable(partial(encode_samples, *samples))
-
-
-def sample_reply(call: Call, sample: Sample | None) -> Reply:
-    if sample is None or call.protocol == 3:
-        return sample or []
-    return [sample[0], Status(sample_text_loops.value_text(sample[1]))]
 
 
 def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
     if len(values) > len(times):
         return b"".join([b"*%d\r\n" % len(times), *_framed_rows(times, values, resp)])
     if len(times) <= _SAMPLES_AT_ONCE:
-        return b"*%d\r\n%b" % (len(times), _framed(times, values, resp))
+        return _framed(times, values, resp, True)
     parts = [slice(start, start + _SAMPLES_AT_ONCE) for start in range(0, len(times), _SAMPLES_AT_ONCE)]
     return b"".join([b"*%d\r\n" % len(times), *(_framed(times[part], values[part], resp) for part in parts)])
 

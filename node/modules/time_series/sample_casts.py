@@ -1,4 +1,4 @@
-"""What C does with a cast or one instruction. The compiled loops use `native/sample_casts.pxd` instead."""
+"""What C does with a cast or a few instructions. The compiled loops use `native/sample_casts.pxd`."""
 
 from __future__ import annotations
 
@@ -31,3 +31,27 @@ def words(numbers: array[int]) -> array[int]:
 def doubles(numbers: array[float]) -> array[float]:
     """Like `words`."""
     return numbers
+
+
+def bits_at(data: array[int], length: int, rest: int, at: int) -> int:
+    """Return 64 bits from a position in so many words. They are followed by `rest`, and then by zeros."""
+    index = at >> 6
+    if index >= length:
+        return rest >> (at & 63) if index == length else 0
+    following = data[index + 1] if index + 1 < length else rest
+    return (following << 64 | data[index]) >> (at & 63) & 0xFFFFFFFFFFFFFFFF
+
+
+def buffer(size: int) -> bytearray:
+    """In C, it is not cleared."""
+    return bytearray(size)
+
+
+def write(out: bytearray, at: int, text: bytes) -> int:
+    """Copy a text, for which there must be room. Returns its end."""
+    out[at : at + len(text)] = text
+    return at + len(text)
+
+
+def start_of(written: bytearray, size: int) -> bytes:
+    return bytes(written[:size])
