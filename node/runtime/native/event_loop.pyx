@@ -3,14 +3,15 @@
 How it arises: without pipelining, a turn often holds a single GET. `Server.begin_turn` and
 `Reactor.finish_turn` then cost far more than the command.
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
-replies. A turn is full after Python has handled input or left work, after much input, and after each return
-from trio.
+replies. A turn is full after Python has handled input or left work, after much input that has piled up
+memory, and after each return from trio.
 Why it is safe: the loop asks when the next job is due before it sleeps, and every millisecond while it is
 busy. That job then gets a full turn. The only effect of a quick turn is the write to the AOF, which
 precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
 """
 
 cimport cython
+from cpython.list cimport PyList_SetSlice
 from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport int64_t
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
@@ -23,7 +24,7 @@ from shoal.node.runtime.native.poller cimport LINGER_NS, Poller, is_readable
 from shoal.node.runtime.native.quick_stream cimport CLOSED, QuickStream
 from shoal.node.runtime.native.quick_writes cimport QuickWrites
 from shoal.node.runtime.native.system cimport EPOLLOUT, recv, send
-from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
+from shoal.node.server.native.attributes cimport HEAD_BYTES, Attribute, attribute, load, prefetch_value, store
 from shoal.node.server.native.client_input cimport NativeInput
 from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
 
@@ -46,9 +47,10 @@ cdef Attribute ID = attribute(Session, "id")
 cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
+cdef Py_ssize_t SESSION_BYTES = Session.__basicsize__
 
 cdef enum:
-    MAX_QUICK_BYTES = 128 * 1024
+    MAX_UNCHECKED_BYTES = 128 * 1024
     MAX_STAY_MS = 2000
     UNKNOWN = -1
     # A client's output is joined before it is sent, unless it has few pieces and they are long on average.
@@ -80,7 +82,7 @@ cdef class EventLoop:
     cdef bint _needs_full_turn, _wants_turn
     cdef int64_t _wall_ahead_ms, _steady_ahead_ns
     cdef object _stopped_ms
-    cdef int64_t _turn_ms, _bytes_since_full_turn
+    cdef int64_t _turn_ms, _unchecked_bytes
     cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
     cdef int64_t _job_at_ns, _asked_at_ns  # the latter is UNKNOWN after Python has run
     # Not yet in the server's statistics
@@ -91,7 +93,8 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._callbacks, self._expiry = reactor.callbacks, reactor.server.active_expiry
+        self._callbacks = reactor.callbacks
+        self._expiry = reactor.server.jobs.only(reactor.server.active_expiry.run)
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
         self._quick_stream = QuickStream(reactor.server, reactor.node, native_input.dispatcher)
         self._acceptor, self._closing = Acceptor(reactor), reactor.server.closing
@@ -155,8 +158,7 @@ cdef class EventLoop:
         """
         cdef bint must_ask = self._asked_at_ns == UNKNOWN or now_ns >= self._job_at_ns
         if not must_ask and now_ns >= self._asked_at_ns + EXPIRE_EVERY_NS // 2:
-            cycle_ms = max(self._expiry.next_ms, self._expiry.latest_ms()) + 1  # as in `ms_until_job`
-            must_ask = cycle_ms < (self._job_at_ns + self._steady_ahead_ns) // 1_000_000
+            must_ask = self._reactor.ms_until_job(self._expiry) < (self._job_at_ns - now_ns) // 1_000_000
             self._asked_at_ns = now_ns
         if must_ask:
             self._job_at_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000
@@ -170,13 +172,13 @@ cdef class EventLoop:
 
     cdef int _turn(self, int count) except -1:
         cdef int64_t now_ms = _read_ns(CLOCK_REALTIME) // 1_000_000 + self._wall_ahead_ms
-        cdef bint is_full = self._needs_full_turn or self._bytes_since_full_turn > MAX_QUICK_BYTES
+        cdef bint is_full = self._needs_full_turn or self._has_piled_up()
         cdef bint ran_jobs = False
         cdef int index
         if is_full:
             self._prepare_for_python()
             ran_jobs = self._server.begin_turn(*clock.both_ms())
-            self._busy, self._bytes_since_full_turn = self._server.input.busy, 0
+            self._busy, self._unchecked_bytes = self._server.input.busy, 0
         else:
             self._quick_turns += 1
             if now_ms != self._turn_ms:
@@ -206,6 +208,12 @@ cdef class EventLoop:
         self._wants_turn = (ran_jobs or self._server.has_work_for_full_turn) and self._server.wants_turn
         self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
         self._needs_full_turn |= not self._reactor.allows_quick_turns
+
+    cdef bint _has_piled_up(self) except -1:
+        if self._unchecked_bytes <= MAX_UNCHECKED_BYTES:
+            return False
+        self._unchecked_bytes = 0
+        return self._reactor.has_memory_to_release()
 
     cdef int _finish_quick_turn(self) except -1:
         if self._quick_writes.propagate():
@@ -256,6 +264,8 @@ cdef class EventLoop:
         if type(connection) is not Connection:
             return self._read_through(connection)
         buffer = <char*>self._read_buffer + self._read_bytes
+        prefetch_value(connection, SESSION, SESSION_BYTES)  # it arrives during the system call
+        prefetch_value(connection, UNSENT, HEAD_BYTES)
         size = recv(fd, buffer, READ_SIZE, 0)
         if size >= 0:
             self._receive(connection, Slice(buffer, size))
@@ -315,6 +325,7 @@ cdef class EventLoop:
             self._reactor.handle_eof(connection)
 
     cdef int _add_read(self, session, Slice data) except -1:
+        self._input.prefetch_client(session)
         self._readers[self._read_count] = session
         self._reads[self._read_count] = data
         self._read_count += 1
@@ -324,7 +335,7 @@ cdef class EventLoop:
 
     cdef int _run_reads(self) except -1:
         cdef int index, count = self._read_count
-        self._bytes_since_full_turn += self._read_bytes
+        self._unchecked_bytes += self._read_bytes
         self._read_count = self._read_bytes = 0
         if count > 1:
             self._input.prefetch(self._reads, count)
@@ -341,7 +352,7 @@ cdef class EventLoop:
 
     cdef int _send_replies(self) except -1:
         outgoing = self._outgoing[:]
-        del self._outgoing[:]
+        PyList_SetSlice(self._outgoing, 0, len(outgoing), ())
         for session in outgoing:
             if not self._send_at_once(session) and not self._reactor.send(session):
                 self._needs_full_turn = True
@@ -369,7 +380,7 @@ cdef class EventLoop:
         while whole < len(out) and sent >= len(<bytes>out[whole]):
             sent -= len(<bytes>out[whole])
             whole += 1
-        del out[:whole]
+        PyList_SetSlice(out, 0, whole, ())
         if out:
             out[0] = out[0][sent:]
         return not out

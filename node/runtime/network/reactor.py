@@ -34,6 +34,7 @@ from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
+from shoal.node.server.jobs.schedule import Schedule
 from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
@@ -147,9 +148,9 @@ class Reactor:
         if (wait_ms := self.ms_until_job()) < MAX_ALARM_MS or self.server.cron_is_paused:
             alarm.deadline = min(alarm.deadline, trio.current_time() + wait_ms / 1000)
 
-    def ms_until_job(self) -> int:
+    def ms_until_job(self, jobs: Schedule | None = None) -> int:
         """How long no job needs a turn. The job's own millisecond counts, so that no timeout is short."""
-        return max(self.server.jobs.next_ms() + 1 - self._system.steady_ms(), 0)
+        return max((jobs or self.server.jobs).next_ms() + 1 - self._system.steady_ms(), 0)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
         """Run turns while there is work, for about `seconds`. Return whether to linger next time."""
@@ -269,6 +270,12 @@ class Reactor:
             self._system.collect_young()
         if self._alarm is not None:  # the turn of another task may have made a job due
             self._set_alarm(self._alarm)
+
+    def has_memory_to_release(self) -> bool:
+        """Whether quick turns may have piled up propagated writes, discarded data or young objects."""
+        keyspace = self.server.keyspace
+        is_freeing = bool(keyspace.discarded or keyspace.discarded_values)
+        return keyspace.is_propagating or is_freeing or get_count()[0] > END_OF_TURN_THRESHOLD
 
     def _send_replies(self) -> None:
         if self._event_loop is not None:

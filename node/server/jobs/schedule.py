@@ -30,6 +30,10 @@ class Schedule:
         self._gates, self._jobs = gates, [(job.due_ms, job) for job in jobs]
         self._work = [job.work for job in jobs]
 
+    def only(self, run: Callable[[], object]) -> Schedule:
+        """A schedule with just one of the jobs, which is cheaper to ask."""
+        return Schedule(self._gates, [job for _, job in self._jobs if job.run == run])
+
     def run_due(self, steady_ms: int) -> bool:
         has_run = False
         for ask, job in compress(self._jobs, self._work):

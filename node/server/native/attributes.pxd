@@ -5,6 +5,12 @@
 from cpython.object cimport Py_TYPE, PyObject, PyObject_TypeCheck, PyTypeObject
 from cpython.ref cimport Py_INCREF, Py_XDECREF
 
+from shoal.node.dataset.native.hash_index cimport prefetch_memory
+
+cdef enum:
+    CACHE_LINE_BYTES = 64
+    HEAD_BYTES = 32  # of a container, with its length
+
 cdef extern from "structmember.h":
     ctypedef struct PyMemberDef:
         Py_ssize_t offset
@@ -41,6 +47,16 @@ cdef inline int store(instance, Attribute attribute, value) except -1:
     Py_INCREF(value)
     address[0] = <PyObject*>value
     Py_XDECREF(previous)
+    return 0
+
+
+cdef inline int prefetch_value(instance, Attribute attribute, Py_ssize_t size) except -1:
+    """Start loading the first bytes of a value. `load` would wait for them, to count its reference."""
+    cdef const char* value = <const char*>_address(instance, attribute)[0]
+    while size > 0:
+        prefetch_memory(value + size - 1)
+        size -= CACHE_LINE_BYTES
+    prefetch_memory(value)
     return 0
 
 

@@ -27,6 +27,7 @@ cdef class NativeInput:
     cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_input_bytes
 
     cdef void prefetch(self, const Slice* reads, int count) noexcept
+    cdef int prefetch_client(self, session) except -1
     cdef int set_clocks(self, now_ms, steady_ms) except -1
     cdef int feed(self, session, Slice data) except -1
     cdef int publish(self) except -1

@@ -12,7 +12,7 @@ from libc.string cimport memcpy
 
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.parser cimport missing_bytes, parse_bulk, parse_header, take_command
-from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
+from shoal.node.server.native.attributes cimport HEAD_BYTES, Attribute, attribute, load, prefetch_value, store
 from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, OTHER, REPORT, SCRIPT
 from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS
 from shoal.node.server.native.requests cimport parse_name, share_of, unread
@@ -35,12 +35,14 @@ cdef Attribute BLOCKED = attribute(Session, "blocked")
 cdef Attribute CLOSING = attribute(Session, "closing")
 cdef Attribute PENDING = attribute(Session, "pending")
 cdef Attribute READ_AHEAD = attribute(Session, "read_ahead")
+cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef Attribute LAST_SEEN_MS = attribute(Session, "last_seen_ms")
 cdef Attribute AT_BOUNDARY = attribute(CommandParser, "at_boundary")
 cdef Attribute AWAITED = attribute(CommandParser, "awaited")
 cdef Attribute AWAITS_LOGIN = attribute(CommandParser, "awaits_login")
 
+cdef Py_ssize_t PARSER_BYTES = CommandParser.__basicsize__
 cdef int COMMANDS_PER_TURN = client_input.COMMANDS_PER_CLIENT_PER_TURN
 cdef Py_ssize_t MAX_READ_BYTES = client_input.PARSE_BYTES
 cdef Py_ssize_t MAX_LOGIN_ARGUMENTS = limits.UNAUTHENTICATED_MAX_ARGUMENTS
@@ -89,6 +91,14 @@ cdef class NativeInput:
             if at is not NULL and parse_bulk(at, reads[index].data + reads[index].size, &keys[found]):
                 found += 1
         self.dispatcher.prefetch_keys(keys, found)
+
+    cdef int prefetch_client(self, session) except -1:
+        """Prefetch the objects that `feed` looks at. The kernel displaces them between two requests."""
+        prefetch_value(session, PARSER, PARSER_BYTES)
+        prefetch_value(session, PENDING, HEAD_BYTES)
+        prefetch_value(session, READ_AHEAD, HEAD_BYTES)
+        prefetch_value(session, WATCHED, HEAD_BYTES)
+        prefetch_value(session, OUT, HEAD_BYTES)
 
     cdef int set_clocks(self, now_ms, steady_ms) except -1:
         self._steady_ms = steady_ms

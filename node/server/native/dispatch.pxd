@@ -38,7 +38,7 @@ cdef class NativeDispatcher:
     cdef bint may_have_left_work  # only the former
     cdef bint needs_full_turn
 
-    cdef object _keyspace, _runner, _table, _tracking
+    cdef object _keyspace, _runner, _table, _tracking, _command_logs
     cdef Waiters _waiters
     cdef PubSub _pubsub
     cdef list _outgoing, _ready_keys

@@ -61,7 +61,7 @@ cdef class NativeDispatcher:
         self.timing = Timing(runner.timer, self.commands)
         self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
         self._waiters = Waiters(runner, self.call, self.commands, self.checks, self.timing, self.writes)
-        self._pubsub = <PubSub?>runner.replies.pubsub
+        self._pubsub, self._command_logs = <PubSub?>runner.replies.pubsub, runner.replies.command_logs
 
     # --- the state ---------------------------------------------------------------------------------
 
@@ -340,8 +340,9 @@ cdef class NativeDispatcher:
         cdef int64_t elapsed_ns = self.timing.count(self._session, request)
         (<Command>request.command).cross_slot_calls += request.spans_slots
         if request.reply_bytes > MAX_COPIED_BYTES and not self._is_replay:
-            argv = arguments_of(request.argv, request.argc)
-            self._runner.replies.command_logs.record_reply(self._session, argv, request.reply_bytes)
+            if request.reply_bytes >= <int64_t>self._command_logs.reply_bytes:
+                argv = arguments_of(request.argv, request.argc)
+                self._command_logs.record_reply(self._session, argv, request.reply_bytes)
         self.check_share()
         return elapsed_ns
 
