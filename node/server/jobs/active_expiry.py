@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.expiry.field_expiry import expire_due_fields
+from shoal.node.dataset.expiry.key_expiry import ExpiryIndex
 from shoal.node.dataset.expiry.newer_streams import NewerStreams, visit_due_streams
 from shoal.node.server.jobs.lazy_free import LazyFree
 from shoal.node.server.jobs.schedule import NEVER, NOW
@@ -92,7 +93,7 @@ class ActiveExpiry:
         if not keyspace.deletes_expired:
             return
         began_ns = self._timer.clock_ns()
-        in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db) or not db.index]
+        in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db.store) or not db.index]
         self._watched = in_use[:MAX_WATCHED_DATABASES]
         for database in in_use:
             if count := database.store.expiry_count:
@@ -115,7 +116,7 @@ class ActiveExpiry:
     def _delete_batch(self, database: Database, delete: Callable[[Database, int], int], added: int) -> bool:
         """Returns whether more may be due. The clock never cuts the part that keeps up with the clients."""
         limit = _batch_size(added)
-        if not database.indexes.filters:
+        if not (database.indexes.filters and _may_forget_slowly(database)):
             return delete(database, limit) == limit
         ends_ns = self._timer.clock_ns() + BATCH_NS
         count = limit - EXPIRED_KEYS_PER_TURN + KEYS_PER_CLOCK_CHECK
@@ -125,6 +126,12 @@ class ActiveExpiry:
                 return True
             count = min(limit, KEYS_PER_CLOCK_CHECK)
         return False
+
+
+def _may_forget_slowly(database: Database) -> bool:
+    """An index of expiries needs the same short time for any key."""
+    indexes = database.indexes.by_factory.values()
+    return any(index.types != () and not isinstance(index, ExpiryIndex) for index in indexes)
 
 
 def _batch_size(added: int) -> int:

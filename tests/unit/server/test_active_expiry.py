@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.node.dataset.database import Database
 from shoal.node.server.jobs.active_expiry import EXPIRED_KEYS_PER_TURN
 from tests.unit.server.client import World
 
@@ -64,3 +65,12 @@ def test_the_fields_of_one_hash_expire_in_batches() -> None:
         world.pass_time(milliseconds)
         assert world.server.keyspace.expired_fields == batches * EXPIRED_KEYS_PER_TURN
     assert len(world.server.keyspace) == 0
+
+
+def test_a_hash_with_field_expiries_does_not_split_the_batch_of_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, limits = World(), []
+    world.client()("HSETEX", "h", "EX", 600, "FIELDS", 1, "f", "v")
+    world.client()("SET", "k", "v", "PX", 1)
+    monkeypatch.setattr(Database, "expire_due", lambda database, limit: limits.append(limit) or 0)
+    world.pass_time(100)
+    assert limits == [EXPIRED_KEYS_PER_TURN]
