@@ -23,12 +23,19 @@ from shoal.node.server.state.client_state import Kind, Subscriptions
 from shoal.node.server.state.session import Session
 
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.output import encode_message, send_bytes
+    from shoal.node.server.native.output import encode_message, send_to_all
 else:
     from shoal.node.resp.writer import encode_command as encode_message
 
-    def send_bytes(session: Session, data: bytes) -> bool:
-        session.send_bytes(data)
+    def send_to_all(listeners: dict[Session, None], array: bytes, skipped: Session | None) -> bool:
+        """Send a message in each client's protocol. Returns whether that may have closed a client."""
+        push = b""
+        for session in listeners:
+            if session is not skipped and not session.closing:
+                data = array
+                if session.resp == 3:
+                    data = push = push or b">" + array[1:]
+                session.send_bytes(data)
         return True
 
 
@@ -216,18 +223,10 @@ class PubSub:
                 session.send_bytes(message)
 
     def _deliver(self, listeners: dict[Session, None], parts: tuple[bytes, ...]) -> int:
-        array = encode_message(parts)
-        push, running = b"", self.running
-        for session in listeners:
-            if session.closing:
-                continue
-            if session is running:
-                self.held.append((session, b">" + array[1:] if session.resp == 3 else array))
-            elif session.resp == 3:
-                push = push or b">" + array[1:]
-                self.has_left_work |= send_bytes(session, push)
-            else:
-                self.has_left_work |= send_bytes(session, array)
+        array, running = encode_message(parts), self.running
+        if running is not None and running in listeners:
+            self.held.append((running, b">" + array[1:] if running.resp == 3 else array))
+        self.has_left_work |= send_to_all(listeners, array, running)
         if self._client_eviction.limit:
             self._client_eviction.touched.update(listeners)
             self.has_left_work = True

@@ -8,15 +8,26 @@ because resizing one dict of a million keys would stall all clients.
 from __future__ import annotations
 
 from collections import Counter
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 from shoal.node.dataset.observers import Change, KeyEvent
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Push
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.state.client_state import INVALIDATION_CHANNEL, Tracker
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.server.native.output import push_at_once
+else:
+
+    def push_at_once(session: Session, push: bytes) -> bool:
+        """Only compiled code has a shortcut for the usual case of `TrackedKeys._send`."""
+        return False
+
 
 PARTS = 1024
 MAX_LISTED = 16
@@ -65,20 +76,20 @@ class TrackedKeys:
         self._forget_keys()
 
     def _forget_keys(self) -> None:
-        self._parts: dict[int, dict[bytes, tuple[int, ...] | set[int]]] = {}
-        """Only those that have keys."""
+        self._parts: list[dict[bytes, tuple[int, ...] | set[int]] | None] = [None] * PARTS
+        """None stands for a part without keys."""
         self.key_count = self.items = 0
         """`items` counts the pairs of a key and a client."""
 
     def __contains__(self, key: object) -> bool:
         assert isinstance(key, bytes)
-        return bool(self.key_count) and key in self._parts.get(_part_of(key), ())
+        return bool(self.key_count) and key in (self._parts[_part_of(key)] or ())
 
     # --- reads -------------------------------------------------------------------------------------
 
     def remember(self, tracker: Tracker, key: bytes) -> None:
         number = _part_of(key)
-        if (part := self._parts.get(number)) is None:
+        if (part := self._parts[number]) is None:
             part = self._parts[number] = {}
         holders = part.get(key)
         if holders is None:
@@ -100,9 +111,9 @@ class TrackedKeys:
         limit = self._config.tracking_table_max_keys
         for _ in range(min(self.key_count - limit, EVICTED_AT_ONCE) if limit else 0):
             number = int(self._context.rng.random() * PARTS)
-            while number not in self._parts:
+            while (part := self._parts[number]) is None:
                 number = (number + 1) % PARTS
-            self._invalidate(next(iter(self._parts[number])), None)
+            self._invalidate(next(iter(part)), None)
 
     # --- writes ------------------------------------------------------------------------------------
 
@@ -116,18 +127,22 @@ class TrackedKeys:
     def _invalidate(self, key: bytes, writer: Session | None) -> None:
         """Notify the clients that have read a key, and remove it from the table."""
         number = _part_of(key)
-        part = self._parts.get(number)
+        part = self._parts[number]
         if part is None or (holders := part.pop(key, None)) is None:
             return
         if not part:
-            del self._parts[number]
+            self._parts[number] = None
         self.key_count, self.items = self.key_count - 1, self.items - len(holders)
-        invalidation = Invalidation([key])
+        invalidation, is_measured = Invalidation([key]), self._client_eviction.limit
         for client in holders:
             tracker = self.trackers.get(client)
             if tracker is None or tracker.prefixes is not None:
                 continue
-            if not (tracker.no_loop and self._sessions[tracker] is writer):
+            session = self._sessions[tracker]
+            if session is writer and tracker.no_loop:
+                continue
+            is_usual = not (is_measured or session is self.running or tracker.redirect)
+            if not (is_usual and push_at_once(session, invalidation.push())):
                 self._send_or_hold(tracker, invalidation)
 
     def invalidate_all(self) -> None:
@@ -189,4 +204,5 @@ class TrackedKeys:
 
 
 def _part_of(key: bytes) -> int:
-    return crc32(key) % PARTS
+    checksum = crc32(key)
+    return checksum % PARTS

@@ -6,6 +6,9 @@ from shoal.node.resp.native.replies import encode_words
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.state.session import Session
 
+cdef Attribute RESP = attribute(Session, "resp")
+cdef Attribute CLOSING = attribute(Session, "closing")
+cdef Attribute IS_LINK = attribute(Session, "_is_link")
 cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
@@ -19,13 +22,41 @@ def encode_message(tuple parts not None):
 
 cpdef bint send_bytes(session, bytes data) except -1:
     """`ServerSession.send_bytes`. Returns whether it needed Python, which may have closed the client."""
+    server = session.server
+    return _send(session, data, server.outgoing, server.client_limits.credit_bytes)
+
+
+def send_to_all(dict listeners not None, bytes array not None, skipped):
+    """See `clients/pubsub.py`."""
+    server = next(iter(listeners)).server
+    cdef list outgoing = server.outgoing
+    cdef Py_ssize_t credit_bytes = server.client_limits.credit_bytes
+    cdef bytes push = b""
+    cdef bint needed_python = False
+    for session in listeners:
+        if session is not skipped and not load(session, CLOSING):
+            data = array
+            if load(session, RESP) == 3:
+                data = push = push or b">" + array[1:]
+            needed_python |= _send(session, data, outgoing, credit_bytes)
+    return needed_python
+
+
+def push_at_once(session, bytes push not None):
+    """Send a push to an ordinary client that speaks RESP3. For any other, return False."""
+    if load(session, RESP) != 3 or load(session, CLOSING) or load(session, IS_LINK):
+        return False
+    send_bytes(session, push)
+    return True
+
+
+cdef bint _send(session, bytes data, list outgoing, Py_ssize_t credit_bytes) except -1:
     cdef Py_ssize_t out_bytes = <Py_ssize_t>load(session, OUT_BYTES) + len(data)
     cdef bint is_special = load(session, IS_REPLICA_LINK) or load(session, UNRECEIVED_POPS) is not None
-    server = session.server
-    if is_special or out_bytes > <Py_ssize_t>server.client_limits.credit_bytes:
+    if is_special or out_bytes > credit_bytes:
         session.send_bytes(data)
         return True
-    send_unchecked(session, server.outgoing, data)
+    send_unchecked(session, outgoing, data)
     return False
 
 

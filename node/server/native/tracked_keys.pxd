@@ -2,6 +2,8 @@
 
 cimport cython
 
+cdef Py_ssize_t PARTS, MAX_LISTED
+
 
 @cython.final
 cdef class Invalidation:
@@ -18,16 +20,17 @@ cdef class TrackedKeys:
     cdef readonly dict trackers, to_broadcast, _sessions, _broadcasts
     cdef readonly Py_ssize_t key_count, items
     cdef object _config, _client_eviction
-    cdef dict _parts
+    cdef list _parts
 
-    @cython.locals(part=dict)
+    @cython.locals(part=dict, number=Py_ssize_t)
     cpdef remember(self, tracker, key)
 
-    @cython.locals(part=dict)
+    @cython.locals(part=dict, number=Py_ssize_t)
     cdef _invalidate(self, key, writer)
 
     cdef _send_or_hold(self, tracker, Invalidation invalidation)
     cdef _send(self, tracker, Invalidation invalidation)
 
 
-cdef _part_of(key)
+@cython.locals(checksum=cython.uint)
+cdef Py_ssize_t _part_of(key) except -1
