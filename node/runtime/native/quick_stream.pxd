@@ -1,6 +1,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from shoal.node.resp.native.buffer cimport Buffer
 from shoal.node.server.native.dispatch cimport NativeDispatcher
 
 cdef enum:
@@ -14,6 +15,7 @@ cdef class QuickStream:
     cdef NativeDispatcher _dispatcher
     cdef object _node, _aof, _stream, _apply, _serve_blocked
     cdef list _effects, _ready_keys
+    cdef Buffer _output
 
     # Set by `open`
     cdef object _link, _session, _socket, _end

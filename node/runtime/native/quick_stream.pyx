@@ -11,13 +11,13 @@ and the marker are current after each read, and the AOF is still written before 
 
 cimport cython
 
-from shoal.node.resp.native.buffer cimport Slice, parse_integer
+from shoal.node.resp.native.buffer cimport Slice, contents, literal, parse_integer, release, to_bytes
+from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer
 
 from contextlib import suppress
 from socket import SHUT_RDWR
 
 from shoal.cluster.state.markers import MAX_DIGITS, Marker
-from shoal.node.resp.native.replies import encode_words
 from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.server.replication.marker_log import PREFIX, marker_command
 
@@ -35,6 +35,9 @@ cdef class QuickStream:
         self._aof, self._stream = server.aof, server.replication.stream
         self._apply = server.replay.in_place
         self._ready_keys, self._serve_blocked = server.runner.ready_keys, server.runner.serve_blocked
+
+    def __dealloc__(self):
+        release(&self._output)
 
     cdef int open(self, int fd, steady) except -1:
         """Take over a `SteadyStream`, unless it has to be fsynced or passed on."""
@@ -76,9 +79,14 @@ cdef class QuickStream:
                 asked_at = end + size
             end += size + request_size
         if end == len(data):
-            history.feed(data)
-            if asked_at != NOT_ASKED:
+            if asked_at == NOT_ASKED:
+                history.feed(data)
+            elif self._is_recording:  # the AOF notes the offset that it has reached
+                history.feed(data)
                 self._acknowledge(history.offset - (end - asked_at))
+            else:  # a client waits, so the backlog comes second
+                self._acknowledge(history.offset + asked_at)
+                history.feed(data)
             self._link.received_directly(end)
             return True
         if asked_at != NOT_ASKED:
@@ -107,14 +115,18 @@ cdef class QuickStream:
 
     cdef int _acknowledge(self, int64_t offset) except -1:
         """`PrimaryLink.acknowledge` and `PrimaryConnection.send`"""
-        words = [b"REPLCONF", b"ACK", b"%d" % offset]
+        cdef Buffer* out = &self._output
+        out.size = 0
+        write_array(out, 3 + 2 * self._has_whole_aof + 2 * self._confirms)
+        write_bulk(out, literal(b"REPLCONF"))
+        _write_option(out, literal(b"ACK"), offset)
         if self._has_whole_aof:
-            words += b"FACK", b"%d" % self._aof.synced_offset
+            _write_option(out, literal(b"FACK"), self._aof.synced_offset)
         if self._confirms:
-            words += b"MARKER", b"%d" % (<tuple>self._stream.marker)[0]
+            _write_option(out, literal(b"MARKER"), (<tuple>self._stream.marker)[0])
         if self._is_recording:
             self._node.perform_effects()
-        data = encode_words(words)
+        data = to_bytes(contents(out))
         try:
             if self._socket.send(data) == len(data):
                 return 0
@@ -122,3 +134,8 @@ cdef class QuickStream:
             pass
         with suppress(OSError):
             self._socket.shutdown(SHUT_RDWR)  # the next read sees the end
+
+
+cdef int _write_option(Buffer* out, Slice name, int64_t number) except -1:
+    write_bulk(out, name)
+    write_bulk_integer(out, number)

@@ -42,7 +42,7 @@ cdef class Acknowledgments:
         cdef int64_t offset = _option(&request, &position, literal(b"ACK"))
         cdef int64_t synced_offset = _option(&request, &position, literal(b"FACK"))
         cdef int64_t sequence = _option(&request, &position, literal(b"MARKER"))
-        if offset == ABSENT or position != request.argc or command.entry.spec.name != "REPLCONF":
+        if offset == ABSENT or position != request.argc or not command.is_replconf:
             return False
         for replica in self._replicas:
             if replica.session is session and replica.state is ONLINE:

@@ -48,6 +48,7 @@ cdef class Command:
         self.gates, self.is_write = UINT64_MAX, entry.is_write
         self.is_read, self.changes_data = Flag.READONLY in spec.flags, entry.changes_data
         self.runs_in_scripts, self.is_subscription = entry.runs_in_scripts, spec.name in SUBSCRIPTIONS
+        self.is_replconf = spec.name == "REPLCONF"
         self.may_add_job = not (entry.changes_client or spec.name in publishing.HANDLERS)
         for keys in spec.keys:
             self.access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH

@@ -65,7 +65,7 @@ cdef class StreamInput:
             return None
         if not (_equals(argv[1], literal(b"GETACK")) and self._dispatcher.identify(&request)):
             return None
-        if (<Command>request.command).entry.spec.name != "REPLCONF":
+        if not (<Command>request.command).is_replconf:
             return None
         if not (_equals(argv[2], literal(b"*")) or _starts_with(argv[2], literal(b"marker="))):
             return None
