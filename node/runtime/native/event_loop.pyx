@@ -25,7 +25,7 @@ from shoal.node.runtime.native.quick_stream cimport CLOSED, QuickStream
 from shoal.node.runtime.native.quick_writes cimport QuickWrites
 from shoal.node.runtime.native.system cimport EPOLLOUT, recv, send
 from shoal.node.server.native.attributes cimport HEAD_BYTES, Attribute, attribute, load, prefetch_value, store
-from shoal.node.server.native.client_input cimport NativeInput
+from shoal.node.server.native.client_input cimport NativeInput, missing_after
 from shoal.node.server.native.dispatch cimport MAX_BATCH_COMMANDS
 
 from time import perf_counter_ns
@@ -267,13 +267,21 @@ cdef class EventLoop:
         prefetch_value(connection, SESSION, SESSION_BYTES)  # it arrives during the system call
         prefetch_value(connection, UNSENT, HEAD_BYTES)
         size = recv(fd, buffer, READ_SIZE, 0)
-        if size >= 0:
+        if size == READ_SIZE:
+            self._receive(connection, self._read_on(connection, Slice(buffer, size)))
+            self._read_awaited(connection)
+        elif size >= 0:
             self._receive(connection, Slice(buffer, size))
-            if size == READ_SIZE:
-                self._read_awaited(connection)
         elif errno != EAGAIN and errno != EINTR and not self._reactor.close_if_at_rest(connection):
             self._prepare_for_python()
             self._reactor.close_session(connection.session)
+
+    cdef Slice _read_on(self, connection, Slice data) except *:
+        """Extend a full read by the rest of a long value, if that fits. Joining the parts would copy them."""
+        cdef Py_ssize_t missing = missing_after(load(connection, SESSION), data)
+        if 0 < missing <= len(self._read_buffer) - self._read_bytes - data.size:
+            data.size += max(recv(load(connection, FD), <char*>data.data + data.size, missing, 0), 0)
+        return data
 
     cdef int _read_awaited(self, connection) except -1:
         """Read on if a full read has ended in a long value. Growing it turn by turn would copy it often."""
@@ -281,8 +289,8 @@ cdef class EventLoop:
         cdef Py_ssize_t size = connection.session.parser.awaited
         if not size or self._connections.get(load(connection, FD)) is not connection:
             return 0
-        if len(self._read_buffer) < size:
-            self._read_buffer = bytearray(size)
+        if len(self._read_buffer) < 2 * READ_SIZE + size:  # the next such value then fits at once
+            self._read_buffer = bytearray(2 * READ_SIZE + size)
         if (size := recv(load(connection, FD), <char*>self._read_buffer, size, 0)) > 0:
             self._add_read(load(connection, SESSION), Slice(<char*>self._read_buffer, size))
 

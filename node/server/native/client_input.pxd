@@ -26,14 +26,18 @@ cdef class NativeInput:
     cdef object _steady_ms
     cdef Py_ssize_t _reads, _input_bytes, _credit_bytes, _max_input_bytes
 
-    cdef void prefetch(self, const Slice* reads, int count) noexcept
+    cdef int prefetch(self, const Slice* reads, int count) except -1
     cdef int prefetch_client(self, session) except -1
     cdef int set_clocks(self, now_ms, steady_ms) except -1
     cdef int feed(self, session, Slice data) except -1
     cdef int publish(self) except -1
 
+    cdef bint _find_key(self, Slice data, Slice* key) except -1
     cdef int _run_input(self, session, Slice data, bytearray owner) except -1
     cdef bint _may_run(self, session, Slice data) except -1
     cdef bint _run(self, session, Share* share) except -1
     cdef bint _run_compiled(self, session, Share* share) except -1
     cdef bint _ask_python(self, session, Share* share, list argv) except -1
+
+
+cdef Py_ssize_t missing_after(session, Slice data) except -1

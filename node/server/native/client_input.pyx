@@ -14,8 +14,9 @@ from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 from shoal.node.resp.native.parser cimport missing_bytes, parse_bulk, parse_header, take_command
 from shoal.node.server.native.attributes cimport HEAD_BYTES, Attribute, attribute, load, prefetch_value, store
 from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, OTHER, REPORT, SCRIPT
-from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS
+from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, MAX_REQUEST_BYTES
 from shoal.node.server.native.requests cimport parse_name, share_of, unread
+from shoal.node.server.native.scripts cimport FIRST_KEY
 
 from shoal.node.resp import limits
 from shoal.node.resp.parser import CommandParser
@@ -80,17 +81,27 @@ cdef class NativeInput:
             self.feed(session, slice_of(<bytes?>data))
         self.publish()
 
-    cdef void prefetch(self, const Slice* reads, int count) noexcept:
-        """Prefetch the first argument of each read as a key, so that the clients' cache misses overlap."""
+    cdef int prefetch(self, const Slice* reads, int count) except -1:
+        """Prefetch the first key of each read, so that the clients' cache misses overlap."""
         cdef Slice[MAX_BATCH_COMMANDS] keys
-        cdef Slice name
-        cdef const char* at
         cdef int index, found = 0
         for index in range(min(count, <int>MAX_BATCH_COMMANDS)):
-            at = parse_name(reads[index], &name)
-            if at is not NULL and parse_bulk(at, reads[index].data + reads[index].size, &keys[found]):
-                found += 1
+            found += self._find_key(reads[index], &keys[found])
         self.dispatcher.prefetch_keys(keys, found)
+
+    cdef bint _find_key(self, Slice data, Slice* key) except -1:
+        """Guess the first key of a command, a script or a transaction."""
+        cdef const char* end = data.data + data.size
+        cdef const char* at = parse_name(data, key)
+        if at is not NULL and at < end and at[0] == c'*':  # it has no arguments, like MULTI
+            at = parse_name(Slice(at, end - at), key)
+        if at is NULL or (command := self.dispatcher.commands.find(key[0])) is None:
+            return False
+        cdef int position = FIRST_KEY if command.kind == SCRIPT else command.first_key
+        for _ in range(position):
+            if (at := parse_bulk(at, end, key)) is NULL:
+                return False
+        return position > 0
 
     cdef int prefetch_client(self, session) except -1:
         """Prefetch the objects that `feed` looks at. The kernel displaces them between two requests."""
@@ -162,8 +173,11 @@ cdef class NativeInput:
             room = min(room, MAX_LOGIN_BYTES) if _has_few_arguments(data) else -1
         elif not load(parser, AT_BOUNDARY):
             room = room - <Py_ssize_t>parser.buffered if load(parser, AWAITED) else -1
+        if data.size > MAX_READ_BYTES:  # only the rest of a long value may make it longer
+            awaited = load(parser, AWAITED) or missing_after(session, Slice(data.data, MAX_READ_BYTES))
+            room = min(room, MAX_READ_BYTES + <Py_ssize_t>awaited)
         return (
-            data.size <= min(room, MAX_READ_BYTES + <Py_ssize_t>load(parser, AWAITED))
+            data.size <= room
             and load(session, BLOCKED) is None
             and load(session, UNRECEIVED_POPS) is None
             and not (load(session, PENDING) or load(session, READ_AHEAD))
@@ -262,6 +276,13 @@ cdef class NativeInput:
             or <Py_ssize_t>load(session, OUT_BYTES) > share.max_output_bytes
             or self.dispatcher.timing.now_ns() > share.until_ns
         )
+
+
+cdef Py_ssize_t missing_after(session, Slice data) except -1:
+    """If a client's next input is only the start of a command: the least that is missing. Otherwise 0."""
+    if load(session, LINK) is not None or not load(load(session, PARSER), AT_BOUNDARY):
+        return 0
+    return missing_bytes(data, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES)
 
 
 cdef bint _has_few_arguments(Slice data) noexcept:

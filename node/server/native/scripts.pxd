@@ -7,6 +7,9 @@ from shoal.node.server.native.dispatch cimport MAX_NESTED_ARGUMENTS, NativeDispa
 from shoal.node.server.native.requests cimport Request, Share
 from shoal.node.server.native.script_run cimport ScriptRun
 
+cdef enum:
+    FIRST_KEY = 3
+
 
 @cython.final
 cdef class NativeScripts(Bridge):

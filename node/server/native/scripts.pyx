@@ -38,7 +38,6 @@ cdef int COMPATIBLE = ScriptFlag.COMPATIBLE
 cdef object FINISHED = object()  # the worker's result if it has replied to all of its scripts
 
 cdef enum:
-    FIRST_KEY = 3
     # A short request can make a script write a lot. After this much, a full turn checks `maxmemory`.
     MAX_WRITTEN_BYTES = 128 * 1024
 

@@ -5,15 +5,18 @@ from __future__ import annotations
 import socket
 import time
 from contextlib import suppress
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
+from shoal.node.runtime.network.connection import READ_SIZE
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL
 from shoal.node.runtime.process import clock
+from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.patience import DEADLINE_SECONDS
@@ -164,3 +167,45 @@ def test_a_job_that_becomes_due_during_a_sleep_runs_without_a_return_to_trio(nod
     node.reactor._event_loop.serve(0, False, SimpleNamespace(idle_seconds=idle_seconds, wakeup_fd=-1))
     node.read_replies()
     assert node.replies == b"*-1\r\n"
+
+
+@pytest.mark.parametrize("held_back", [0, 1, 30_000])
+def test_a_value_that_is_longer_than_a_read_arrives_whole(node, held_back):
+    node.server.aof.record(AofMode.OFF, recording=False)
+    node.client.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+    for size in (READ_SIZE, 100_000, 150_000, 150_001):  # the third makes the buffer grow
+        value = Random(size).randbytes(size)
+        request = encode_command((b"SET", b"k", value))
+        cut = len(request) - held_back
+        for part in (request[:cut], request[cut:] + INCR):
+            node.client.sendall(part)
+            node.reactor._event_loop.serve(DEADLINE_SECONDS, False, BUSY_TASKS)
+        assert node.server.keyspace.databases[0].store.get(b"k") == value
+    node.read_replies()
+    assert node.replies == b"".join(b"+OK\r\n:%d\r\n" % count for count in range(1, 5))
+
+
+@pytest.mark.parametrize("has_memory", [False, True])
+def test_much_input_starts_a_full_turn_only_to_release_memory(node, monkeypatch, has_memory):
+    steps, begin_turn, append_pending = [], node.server.begin_turn, node.append_pending
+    monkeypatch.setattr(f"{__name__}.INCR", encode_command((b"INCR", b"n" * 1000)))
+    node.reactor.has_memory_to_release = lambda: steps.append("asked") or has_memory
+    node.server.begin_turn = lambda *clocks: steps.append("full") or begin_turn(*clocks)
+    node.append_pending = lambda: steps.append("quick") or append_pending()
+    node.run()
+    assert steps[steps.index("asked") + 1] == ("full" if has_memory else "quick")
+
+
+def test_young_objects_discarded_keys_and_propagated_writes_are_memory_to_release(node, monkeypatch):
+    young, has_memory = [0], node.reactor.has_memory_to_release
+    monkeypatch.setattr(f"{Reactor.__module__}.get_count", lambda: young)
+    assert has_memory()
+    node.server.aof.record(AofMode.OFF, recording=False)
+    assert not has_memory()
+    young[0] = END_OF_TURN_THRESHOLD + 1
+    assert has_memory()
+    young[0] = 0
+    (session,) = node.server.sessions.values()
+    node.server.receive(session, encode_command((b"MSET", *(b"%d" % number for number in range(5000)))))
+    node.server.receive(session, b"FLUSHALL ASYNC\r\n")
+    assert has_memory()
