@@ -317,7 +317,7 @@ cdef class NativeDispatcher:
             else:
                 argv = arguments_of(request.argv, request.argc)
                 self._tracking.command_ran(self.tracker, command.entry, argv)
-            self.has_called_python = True
+            self.may_have_left_work = True  # a full table sends invalidations
 
     cdef int _finish_tracking(self, Command command) except -1:
         """End CLIENT CACHING, and send the client's own invalidations. See `Replies.send`."""

@@ -59,6 +59,8 @@ cdef class Timing:
 
 cdef list _keys(const Request* request):
     cdef Command command = <Command>request.command
-    if command.key_count == 1:
-        return [to_bytes(request.argv[command.first_key])]
+    cdef Py_ssize_t position, first = command.first_key
+    end = first + command.key_count if command.key_count else request.argc - command.after_keys
+    if first:
+        return [to_bytes(request.argv[position]) for position in range(first, end, command.key_step or 1)]
     return named_keys(command.entry, arguments_of(request.argv, request.argc))
