@@ -80,12 +80,20 @@ local function script_runner(script)
     end
 end
 
--- The same for a library function.
+-- The arguments of the function that starts. xpcall passes none, and a closure for each call would be garbage.
+local keys, arguments
+
+-- `script_runner` for a library function.
 local function function_runner(callback)
+    local function call()
+        local own_keys, own_arguments = keys, arguments
+        keys, arguments = nil, nil
+        return callback(own_keys, own_arguments)
+    end
     return function(...)
         begin()
-        local keys, arguments = split(...)
-        return finished(xpcall(function() return callback(keys, arguments) end, describe_error))
+        keys, arguments = split(...)
+        return finished(xpcall(call, describe_error))
     end
 end
 
