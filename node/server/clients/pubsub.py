@@ -103,23 +103,25 @@ class PubSub:
 
     def subscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
         """Subscribe a client. Returns one confirmation per name, even if it was subscribed already."""
+        word = _PREFIXES[kind] + b"subscribe"
+        return Pushes([[word, name, self.add(session, kind, name)] for name in names])
+
+    def add(self, session: Session, kind: Kind, name: bytes) -> int:
+        """Subscribe a client to one name. Returns the count for its confirmation."""
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
         if kind is _SHARD and session.home_slot is not None:
             self._home_slots[session] = session.home_slot
-        replies: list[list[Reply]] = []
-        for name in names:
-            subscriptions.names[kind][name] = None
-            if name not in self._listeners[kind] and _may_hear_server(kind, name):
-                self.on_audience(kind, name, 1)
-            self._listeners[kind].setdefault(name, {})[session] = None
-            if kind is _SHARD:
-                self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
-            elif kind is _PATTERN and name not in self._matches:
-                self._matches[name] = compile_glob(name)
-            replies.append([_PREFIXES[kind] + b"subscribe", name, _count(subscriptions, kind)])
-        return Pushes(replies)
+        subscriptions.names[kind][name] = None
+        if name not in self._listeners[kind] and _may_hear_server(kind, name):
+            self.on_audience(kind, name, 1)
+        self._listeners[kind].setdefault(name, {})[session] = None
+        if kind is _SHARD:
+            self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
+        elif kind is _PATTERN and name not in self._matches:
+            self._matches[name] = compile_glob(name)
+        return _count(subscriptions, kind)
 
     def unsubscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
         """Unsubscribe a client from `names`, or from everything of this kind if there are none.
@@ -127,16 +129,19 @@ class PubSub:
         Returns at least one confirmation, because the client waits for a reply.
         """
         subscriptions = session.subscriptions or Subscriptions()
-        word = _PREFIXES[kind] + b"unsubscribe"
-        replies: list[list[Reply]] = []
-        for name in names or list(subscriptions.names[kind]):
-            if name in subscriptions.names[kind]:
-                self._remove(session, subscriptions, kind, name)
-            replies.append([word, name, _count(subscriptions, kind)])
-        if not replies:
-            replies.append([word, None, _count(subscriptions, kind)])
+        word, names = _PREFIXES[kind] + b"unsubscribe", names or list(subscriptions.names[kind])
+        replies: list[list[Reply]] = [[word, name, self.discard(session, kind, name)] for name in names]
+        return Pushes(replies or [[word, None, _count(subscriptions, kind)]])
+
+    def discard(self, session: Session, kind: Kind, name: bytes) -> int:
+        """The opposite of `add`."""
+        subscriptions = session.subscriptions
+        if subscriptions is None:
+            return 0
+        if name in subscriptions.names[kind]:
+            self._remove(session, subscriptions, kind, name)
         self._end_if_empty(session)
-        return Pushes(replies)
+        return _count(subscriptions, kind)
 
     def forget(self, session: Session) -> None:
         """Remove all of a client's subscriptions without confirming it."""

@@ -1,9 +1,13 @@
-"""PUBLISH and SPUBLISH unless the message goes into the replication stream. See `call.pxd`."""
+"""The Pub/Sub handlers. A message that goes into the replication stream is declined. See `call.pxd`."""
 
 from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, NativeCall, Outcome, handler
-from shoal.node.resp.native.buffer cimport to_bytes
-from shoal.node.resp.native.writer cimport write_integer
+from shoal.node.resp.native.buffer cimport literal, to_bytes
+from shoal.node.resp.native.writer cimport write_bulk, write_header, write_integer
 from shoal.node.server.native.pubsub cimport PubSub
+
+from shoal.node.server.state.client_state import Kind
+
+cdef object CHANNEL = Kind.CHANNEL
 
 
 cdef Outcome publish(NativeCall call) except FAILED:
@@ -30,4 +34,31 @@ cdef Outcome _publish(NativeCall call, bint sharded) except FAILED:
     return DONE
 
 
-HANDLERS = {"PUBLISH": handler(publish), "SPUBLISH": handler(spublish)}
+cdef Outcome subscribe(NativeCall call) except FAILED:
+    return _change_subscription(call, adds=True)
+
+
+cdef Outcome unsubscribe(NativeCall call) except FAILED:
+    return _change_subscription(call, adds=False)
+
+
+cdef Outcome _change_subscription(NativeCall call, bint adds) except FAILED:
+    """One channel, such as that of a job's result."""
+    session = call.session
+    if call.argc != 2 or not call.can_wait or session.is_on_plain_port or session.is_on_sentinel_port:
+        return DECLINED
+    name, pubsub = to_bytes(call.argv[1]), <PubSub?>session.server.pubsub
+    count = pubsub.add(session, CHANNEL, name) if adds else pubsub.discard(session, CHANNEL, name)
+    write_header(&call.reply, c'>' if call.resp == 3 else c'*', 3)
+    write_bulk(&call.reply, literal(b"subscribe" if adds else b"unsubscribe"))
+    write_bulk(&call.reply, call.argv[1])
+    write_integer(&call.reply, count)
+    return DONE
+
+
+HANDLERS = {
+    "PUBLISH": handler(publish),
+    "SPUBLISH": handler(spublish),
+    "SUBSCRIBE": handler(subscribe),
+    "UNSUBSCRIBE": handler(unsubscribe),
+}

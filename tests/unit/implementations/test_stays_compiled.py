@@ -478,6 +478,12 @@ def test_a_standalone_node_without_replicas_publishes_in_compiled_code():
     assert world.server.aof.take() == b""
 
 
+def test_a_subscription_to_one_channel():
+    replies, in_python = run(World().client(), "SUBSCRIBE a; UNSUBSCRIBE b; UNSUBSCRIBE a; GET k")
+    assert replies == [["subscribe", "a", 1], ["unsubscribe", "b", 1], ["unsubscribe", "a", 0], None]
+    assert in_python == []
+
+
 def test_a_subscription_to_key_events_hears_the_next_write_of_the_same_turn():
     world = World()
     subscriber, writer = world.client(), world.client()
