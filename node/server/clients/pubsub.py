@@ -23,12 +23,19 @@ from shoal.node.server.state.client_state import Kind, Subscriptions
 from shoal.node.server.state.session import Session
 
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.output import encode_message, send_bytes
+    from shoal.node.server.native.output import encode_message, send_to_all
 else:
     from shoal.node.resp.writer import encode_command as encode_message
 
-    def send_bytes(session: Session, data: bytes) -> bool:
-        session.send_bytes(data)
+    def send_to_all(listeners: dict[Session, None], array: bytes, skipped: Session | None) -> bool:
+        """Send a message in each client's protocol. Returns whether that may have closed a client."""
+        push = b""
+        for session in listeners:
+            if session is not skipped and not session.closing:
+                data = array
+                if session.resp == 3:
+                    data = push = push or b">" + array[1:]
+                session.send_bytes(data)
         return True
 
 
@@ -96,23 +103,25 @@ class PubSub:
 
     def subscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
         """Subscribe a client. Returns one confirmation per name, even if it was subscribed already."""
+        word = _PREFIXES[kind] + b"subscribe"
+        return Pushes([[word, name, self.add(session, kind, name)] for name in names])
+
+    def add(self, session: Session, kind: Kind, name: bytes) -> int:
+        """Subscribe a client to one name. Returns the count for its confirmation."""
         subscriptions = session.subscriptions
         if subscriptions is None:
             subscriptions = session.subscriptions = Subscriptions()
         if kind is _SHARD and session.home_slot is not None:
             self._home_slots[session] = session.home_slot
-        replies: list[list[Reply]] = []
-        for name in names:
-            subscriptions.names[kind][name] = None
-            if name not in self._listeners[kind] and _may_hear_server(kind, name):
-                self.on_audience(kind, name, 1)
-            self._listeners[kind].setdefault(name, {})[session] = None
-            if kind is _SHARD:
-                self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
-            elif kind is _PATTERN and name not in self._matches:
-                self._matches[name] = compile_glob(name)
-            replies.append([_PREFIXES[kind] + b"subscribe", name, _count(subscriptions, kind)])
-        return Pushes(replies)
+        subscriptions.names[kind][name] = None
+        if name not in self._listeners[kind] and _may_hear_server(kind, name):
+            self.on_audience(kind, name, 1)
+        self._listeners[kind].setdefault(name, {})[session] = None
+        if kind is _SHARD:
+            self._channels_of_slot.setdefault(key_slot(name), set()).add(name)
+        elif kind is _PATTERN and name not in self._matches:
+            self._matches[name] = compile_glob(name)
+        return _count(subscriptions, kind)
 
     def unsubscribe(self, session: Session, kind: Kind, names: Sequence[bytes]) -> Pushes:
         """Unsubscribe a client from `names`, or from everything of this kind if there are none.
@@ -120,16 +129,19 @@ class PubSub:
         Returns at least one confirmation, because the client waits for a reply.
         """
         subscriptions = session.subscriptions or Subscriptions()
-        word = _PREFIXES[kind] + b"unsubscribe"
-        replies: list[list[Reply]] = []
-        for name in names or list(subscriptions.names[kind]):
-            if name in subscriptions.names[kind]:
-                self._remove(session, subscriptions, kind, name)
-            replies.append([word, name, _count(subscriptions, kind)])
-        if not replies:
-            replies.append([word, None, _count(subscriptions, kind)])
+        word, names = _PREFIXES[kind] + b"unsubscribe", names or list(subscriptions.names[kind])
+        replies: list[list[Reply]] = [[word, name, self.discard(session, kind, name)] for name in names]
+        return Pushes(replies or [[word, None, _count(subscriptions, kind)]])
+
+    def discard(self, session: Session, kind: Kind, name: bytes) -> int:
+        """The opposite of `add`."""
+        subscriptions = session.subscriptions
+        if subscriptions is None:
+            return 0
+        if name in subscriptions.names[kind]:
+            self._remove(session, subscriptions, kind, name)
         self._end_if_empty(session)
-        return Pushes(replies)
+        return _count(subscriptions, kind)
 
     def forget(self, session: Session) -> None:
         """Remove all of a client's subscriptions without confirming it."""
@@ -216,18 +228,10 @@ class PubSub:
                 session.send_bytes(message)
 
     def _deliver(self, listeners: dict[Session, None], parts: tuple[bytes, ...]) -> int:
-        array = encode_message(parts)
-        push, running = b"", self.running
-        for session in listeners:
-            if session.closing:
-                continue
-            if session is running:
-                self.held.append((session, b">" + array[1:] if session.resp == 3 else array))
-            elif session.resp == 3:
-                push = push or b">" + array[1:]
-                self.has_left_work |= send_bytes(session, push)
-            else:
-                self.has_left_work |= send_bytes(session, array)
+        array, running = encode_message(parts), self.running
+        if running is not None and running in listeners:
+            self.held.append((running, b">" + array[1:] if running.resp == 3 else array))
+        self.has_left_work |= send_to_all(listeners, array, running)
         if self._client_eviction.limit:
             self._client_eviction.touched.update(listeners)
             self.has_left_work = True
