@@ -29,8 +29,8 @@ else:
 
 CACHED_PATTERNS = 256
 MAX_NESTED_STARS = 1000
-PIECES_WITH_MASKS = 8
-"""So many pieces of a long pattern keep their masks, of which each can have 256."""
+PIECES_WITH_MASKS, MAX_KEPT_MASK_BITS = 8, 1024
+"""So many pieces of a long pattern keep their masks, unless those are longer. Each can have 256."""
 
 ByteSet = int
 """The bytes that match at one position: bit N for byte N."""
@@ -178,8 +178,9 @@ class _Finder:
 
     __slots__ = ("_accepting", "_literal", "_offset", "_piece")
 
-    def __init__(self, piece: Piece, keeps_masks: bool) -> None:
+    def __init__(self, piece: Piece, may_keep_masks: bool) -> None:
         self._piece, self._literal, self._offset = piece, b"", 0
+        keeps_masks = may_keep_masks and len(piece) <= MAX_KEPT_MASK_BITS
         self._accepting: dict[int, int] | None = {} if keeps_masks else None
         position = 0
         for choices, group in groupby(piece, int.bit_count):

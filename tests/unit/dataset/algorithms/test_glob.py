@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from collections.abc import Iterator
 
 import pytest
@@ -126,6 +127,16 @@ def test_a_long_pattern_builds_each_mask_once(monkeypatch: pytest.MonkeyPatch) -
     assert glob_match(pattern, text)
     monkeypatch.delattr(glob, "_position_mask")
     assert select_matching(pattern, [text[:-1], text[81:], text[82:] + b"x"]) == [text[81:]]
+
+
+def test_a_cached_pattern_does_not_keep_the_masks_of_a_huge_piece() -> None:
+    matches = glob.compile_glob(b"*" + b"?" * 2048 + b"*")
+    tracemalloc.start()
+    try:
+        assert matches(bytes(range(64)) * 32)
+        assert tracemalloc.get_traced_memory()[0] < 8000  # the masks have over 16 KB
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_pattern_longer_than_the_text_is_never_compiled() -> None:
