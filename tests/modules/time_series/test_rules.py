@@ -263,3 +263,11 @@ def test_an_append_ignores_its_options_unless_the_policy_is_wrong(node):
         with pytest.raises(AssertionError, match="DUPLICATE_POLICY"):
             node("TS.ADD", "raw", 13, 1, "on_duplicate", *policy)
     assert list(samples(node, "raw")) == [1, 2, 11, 12]
+
+
+def test_a_range_in_a_transaction_has_the_protocol_of_its_turn(node):
+    node("MULTI")
+    node("TS.RANGE", "sums", "-", "+")
+    node("HELLO", 2)
+    node("TS.RANGE", "sums", "-", "+")
+    assert node("EXEC")[::2] == [[[0, 2.0]], [[0, b"2"]]]
