@@ -11,11 +11,15 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
+from typing import TypeAlias
 
 from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.series import Series
 from shoal.node.modules.time_series.timeline import Reader
 from shoal.plugin import Budget, Call
+
+Times: TypeAlias = dict[int, int]
+"""Timestamps, by the position of their sample in the command."""
 
 FREE_WORK = 50_000_000
 FREE_SAMPLES = 8
@@ -43,16 +47,58 @@ def check_samples(
     """For TS.MADD, with the series that it has `found`. See `late_runs.py` for runs."""
     if len(keys) <= FREE_SAMPLES or call.is_replaying:
         return
-    times_of: dict[bytes, list[int]] = defaultdict(list)
-    for key, time in zip(keys, map(sample_text_loops.parse_timestamp, texts), strict=True):
-        times_of[key].append(call.now_ms if time < 0 else time)
+    times_of = _times_by_key(call, keys, texts)
     budget = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK)
     for key, series in found.items():
-        if len(times := times_of[key]) > 1:
+        if len(times := [*times_of[key].values()]) > 1:
             if len(series.rules) > ORDINARY_RULES:
                 budget.spend(_work_of_rules(series, len(times) - 1, max(times) - min(times)))
-            for work in islice(_late_work(series, times, has_runs), 1, None):
-                budget.spend(max(work - ORDINARY_REWRITE, 0))
+            _spend_on_late(budget, series, times, has_runs)
+
+
+def check_destinations(
+    call: Call, found: Mapping[bytes, Series], keys: Sequence[bytes], texts: Sequence[bytes], has_runs: bool
+) -> None:
+    """Like `check_samples`, for what rules write. That can be late even if all samples are in order."""
+    rules = [
+        (source, bucket, destination)
+        for source in found.values()
+        for name, bucket in source.rules.items()
+        if (destination := source.destination(call.db, name)) is not None
+        and destination.chunk_size * SAMPLES_PER_BYTE > ORDINARY_REWRITE
+    ]
+    if not rules or call.is_replaying:
+        return
+    times_of = _times_by_key(call, keys, texts)
+    budget = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK)
+    for source, bucket, destination in rules:
+        times = times_of[destination.name] | _written_starts(source, bucket, times_of[source.name], has_runs)
+        _spend_on_late(budget, destination, [times[at] for at in sorted(times)], has_runs)
+
+
+def _times_by_key(call: Call, keys: Sequence[bytes], texts: Sequence[bytes]) -> Mapping[bytes, Times]:
+    times_of: dict[bytes, Times] = defaultdict(dict)
+    for at, time in enumerate(map(sample_text_loops.parse_timestamp, texts)):
+        times_of[keys[at]][at] = call.now_ms if time < 0 else time
+    return times_of
+
+
+def _written_starts(source: Series, bucket: bucket_loops.Bucket, times: Times, has_runs: bool) -> Times:
+    """The start of each bucket that a sample closes or changes."""
+    written, previous = {}, None
+    open_start = bucket.start_of(source.timeline.tail.last_time)
+    for at, time in times.items():
+        if (start := bucket.start_of(time)) > open_start:
+            written[at], open_start = open_start, start
+        elif start < open_start and not (has_runs and start == previous):
+            written[at] = start
+        previous = start
+    return written
+
+
+def _spend_on_late(budget: Budget, series: Series, times: list[int], has_runs: bool) -> None:
+    for work in islice(_late_work(series, times, has_runs), 1, None):
+        budget.spend(max(work - ORDINARY_REWRITE, 0))
 
 
 def _work_of_rules(series: Series, samples: int, span: int) -> int:

@@ -15,7 +15,13 @@ from shoal.node.modules.time_series.options import Options, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
 from shoal.node.modules.time_series.series import COUNTED_BITS, POLICIES, WRONG_TYPE, Series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
-from shoal.node.modules.time_series.write_limit import ORDINARY_RULES, check_change, check_samples
+from shoal.node.modules.time_series.write_limit import (
+    FREE_SAMPLES,
+    ORDINARY_RULES,
+    check_change,
+    check_destinations,
+    check_samples,
+)
 from shoal.plugin import Call, CommandError, Database, Reply, Value, require_float, require_integer
 
 _NOT_A_SERIES = "ERR TSDB: the key is not a TSDB key"
@@ -175,6 +181,8 @@ def add_many(call: Call, *words: bytes) -> Reply:
     if not _are_ordinary_appends(found, words, call.now_ms):
         check_samples(call, found, keys, words[1::3], not is_one_by_one)
         runs = None if is_one_by_one else LateRuns(db)
+    if len(keys) > len(found) + FREE_SAMPLES:
+        check_destinations(call, found, keys, words[1::3], not is_one_by_one)
     replies: list[Reply] = []
     for at in range(0, len(words), 3):
         key, timestamp, text = words[at], words[at + 1], words[at + 2]

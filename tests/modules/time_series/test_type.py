@@ -230,6 +230,27 @@ def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
     assert len(ask(server, "TS.RANGE", "a", 0, 99)) == (0 if is_refused else 9)
 
 
+@pytest.mark.parametrize(
+    ("samples", "is_refused"),
+    [
+        ([("source", time) for time in range(20)], True),
+        ([("source", 10**9), ("source", 10**9 + 1), *(("sums", 30_000 + time) for time in range(20))], True),
+        ([*(("sums", 30_000 + time) for time in range(20)), ("source", 10**9), ("source", 10**9 + 1)], False),
+        ([("source", 30_000 + time) for time in range(20)], False),
+    ],
+)
+def test_samples_in_order_can_be_late_in_the_large_chunk_of_a_destination(monkeypatch, samples, is_refused):
+    monkeypatch.setattr(write_limit, "FREE_WORK", 1)
+    server = Ours()
+    ask(server, "TS.CREATE", "source")
+    ask(server, "TS.CREATE", "sums", "CHUNK_SIZE", 1 << 20)
+    ask(server, "TS.MADD", *(word for time in range(100, 21_000) for word in ("sums", time, 1)))
+    ask(server, "TS.CREATERULE", "source", "sums", "AGGREGATION", "sum", 1)
+    reply = ask(server, "TS.MADD", *(word for key, time in samples for word in (key, time, 1)))
+    assert ("too many samples" in str(reply)) == is_refused
+    assert (ask(server, "TS.GET", "source") == []) == is_refused
+
+
 @pytest.mark.parametrize(("duration", "is_refused"), [(1000, False), (1, True)])
 def test_many_rules_pay_for_the_buckets_that_close(monkeypatch, duration, is_refused):
     monkeypatch.setattr(write_limit, "FREE_WORK", 1000)
