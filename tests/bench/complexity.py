@@ -24,7 +24,7 @@ from random import Random
 
 from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
-from shoal.node.dataset.algorithms.glob import matcher_for
+from shoal.node.dataset.algorithms.glob import CACHES
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
@@ -94,7 +94,8 @@ class Dataset:
         self.session.out.clear()
         self.session.out_bytes = 0
         self.server.outgoing.clear()
-        matcher_for.cache_clear()
+        for cache in CACHES:
+            cache.cache_clear()
         self.server.take_effects()
         if answer.startswith(b"-") or self.session.blocked is not None:
             raise RuntimeError(f"{line}: {answer[:200]!r}")

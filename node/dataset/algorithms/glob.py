@@ -27,7 +27,8 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.algorithms import glob_loops
 
-CACHED_PATTERNS = 256
+CACHED_PATTERNS, CACHED_HUGE_PATTERNS, MAX_USUAL_BYTES = 256, 4, 4096
+"""A matcher takes about eight times the size of its pattern, outside `maxmemory`."""
 MAX_NESTED_STARS = 1000
 PIECES_WITH_MASKS, MAX_KEPT_MASK_BITS = 8, 1024
 """So many pieces of a long pattern keep their masks, unless those are longer. Each can have 256."""
@@ -57,8 +58,11 @@ def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
     return matcher.matches if isinstance(matcher, glob_loops.Automaton) else matcher
 
 
-@lru_cache(CACHED_PATTERNS)
 def matcher_for(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
+    return CACHES[len(pattern) > MAX_USUAL_BYTES](pattern)
+
+
+def _new_matcher(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
     special = _SPECIAL.search(pattern)
     if special is None:
         return pattern.__eq__
@@ -70,6 +74,9 @@ def matcher_for(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool
         return _automaton(prefix, pieces)
     full_match, start = _shift_and_matcher(pieces), len(prefix)
     return lambda text: len(text) >= start + size and text.startswith(prefix) and full_match(text[start:])
+
+
+CACHES = lru_cache(CACHED_PATTERNS)(_new_matcher), lru_cache(CACHED_HUGE_PATTERNS)(_new_matcher)
 
 
 def _matches_nothing(text: bytes) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tracemalloc
+import weakref
 from collections.abc import Iterator
 
 import pytest
@@ -64,9 +65,11 @@ def no_automata() -> Iterator[None]:
     """Use the matcher for long patterns on every pattern."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(glob.glob_loops, "MAX_POSITIONS", -1)
-        glob.matcher_for.cache_clear()
+        for cache in glob.CACHES:
+            cache.cache_clear()
         yield
-    glob.matcher_for.cache_clear()
+    for cache in glob.CACHES:
+        cache.cache_clear()
 
 
 @pytest.mark.usefixtures("no_automata")
@@ -203,3 +206,11 @@ def test_patterns_around_the_size_of_a_machine_word(positions: int, end: bytes) 
     pattern = b"user:" + b"?" * (positions - 1) + b"z" + end
     texts = [b"user:" + b"a" * size + tail for size in range(58, 68) for tail in (b"z", b"zy")]
     assert select_matching(pattern, texts) == [text for text in texts if reference_match(pattern, text)] != []
+
+
+def test_only_a_few_huge_patterns_are_kept():
+    usual, first = glob.matcher_for(b"user:*"), weakref.ref(glob.matcher_for(b"?" * 5000))
+    assert first() is not None
+    for extra in range(glob.CACHED_HUGE_PATTERNS):
+        glob.matcher_for(b"?" * (5001 + extra))
+    assert first() is None and glob.matcher_for(b"user:*") is usual
