@@ -15,7 +15,7 @@ from shoal.node.dataset.native cimport hash_index, timer_heap
 from shoal.node.dataset.native.key_entry cimport (
     Entry, Reference, allocated_bytes, counted_bytes, free_entry, key_of, payload_of, reference_of, timer_of
 )
-from shoal.node.dataset.native.key_table cimport SLOT_COUNT, count_bytes, next_slot
+from shoal.node.dataset.native.key_table cimport SLOT_COUNT, count_entry, next_slot
 from shoal.node.resp.native.buffer cimport Buffer, Slice, append, release, slice_of, to_bytes
 
 cdef enum:
@@ -94,4 +94,4 @@ cdef int _replace_by_copy(KeyTable* table, Slot* slot, Entry* old) except -1:
     hash_index.replace(hash_index.find_cell(&slot.entries, key_of, hash_index.hash_of(key), key), entry)
     if entry.has_expiry:
         timer_heap.follow(&slot.expiries, timer_of(entry))
-    count_bytes(table, slot, counted_bytes(entry) - counted_bytes(old))
+    count_entry(table, slot, entry, counted_bytes(entry) - counted_bytes(old))

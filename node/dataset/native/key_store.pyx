@@ -167,6 +167,10 @@ cdef class KeyStore:
     def data_bytes(self):
         return self.table.data_bytes
 
+    @property
+    def expiring_bytes(self):
+        return self.table.expiring_bytes
+
     def slot_bytes(self, int number, /):
         cdef Slot* slot = _slot(self, number)
         return 0 if slot is NULL else slot.data_bytes

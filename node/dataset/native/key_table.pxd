@@ -27,6 +27,7 @@ cdef struct KeyTable:
     # All zeros is an empty table. Its owner calls `release`.
     Py_ssize_t size, expiry_count
     Py_ssize_t data_bytes  # of all slots and groups
+    Py_ssize_t expiring_bytes  # of the keys with an expiry
     PyObject* large_values  # a list of those that have left their keys, or NULL; the owner takes it
     bint uses_c_heap  # for new entries; see `key_moves.pyx`
     TimerHeap schedule  # the slots that have expiries, by their earliest
@@ -68,6 +69,11 @@ cdef inline Slot* slot_at(const KeyTable* table, unsigned int number) noexcept:
 cdef inline void count_bytes(KeyTable* table, Slot* slot, Py_ssize_t added) noexcept:
     table.data_bytes += added
     slot.data_bytes += added
+
+
+cdef inline void count_entry(KeyTable* table, Slot* slot, const Entry* entry, Py_ssize_t added) noexcept:
+    count_bytes(table, slot, added)
+    table.expiring_bytes += entry.has_expiry * added
 
 
 cdef inline Entry* locate(const KeyTable* table, Slice key, int slot_number, Place* place) noexcept:

@@ -78,7 +78,7 @@ cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) n
     cdef Reference reference = Reference(object_of(place.entry), value_bytes)
     cdef Py_ssize_t before = counted_bytes(place.entry)
     memcpy(<char*>payload_of(place.entry).data, &reference, sizeof(reference))
-    count_bytes(table, place.slot, counted_bytes(place.entry) - before)
+    count_entry(table, place.slot, place.entry, counted_bytes(place.entry) - before)
 
 
 cdef int remove(KeyTable* table, const Place* place) except -1:
@@ -89,7 +89,7 @@ cdef int remove(KeyTable* table, const Place* place) except -1:
     _stop_timer(table, place.slot, place.entry)
     hash_index.remove(&place.slot.entries, place.key_hash, place.cell)
     _count_keys(table, place.slot, -1)
-    count_bytes(table, place.slot, -counted_bytes(place.entry))
+    count_entry(table, place.slot, place.entry, -counted_bytes(place.entry))
     _close_if_empty(table, place.slot)
     free_entry(place.entry)
 
@@ -98,6 +98,7 @@ cdef void remove_slot(KeyTable* table, Slot* slot) noexcept:
     """Delete all keys of a slot. A snapshot that still needs them keeps them, as after a flush."""
     if slot.is_scheduled:
         timer_heap.remove(&table.schedule, &slot.earliest, _slot_precedes)
+    table.expiring_bytes -= _expiring_bytes(slot)
     _count_expiries(table, slot, -<Py_ssize_t>slot.expiries.size)
     _count_keys(table, slot, -slot.entries.size)
     _close(table, slot)
@@ -139,8 +140,9 @@ cdef Entry* _write(
         _reschedule(table, place.slot)
     entry.payload_size, entry.has_object = payload.size, has_object
     memmove(<char*>payload_of(entry).data, payload.data, payload.size)
-    count_bytes(table, slot_at(table, place.slot_number), counted_bytes(entry) - old_bytes)
+    count_entry(table, slot_at(table, place.slot_number), entry, counted_bytes(entry) - old_bytes)
     if place.entry is not NULL and entry != place.entry:
+        table.expiring_bytes += (has_expiry - place.entry.has_expiry) * old_bytes
         free_block(place.entry, place.entry.is_in_c_heap)  # only now, because it may hold the payload
     Py_XINCREF(object_of(entry))
     Py_XDECREF(old_object)
@@ -196,6 +198,13 @@ cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1:
                 if slot is not NULL:
                     timer_heap.reserve(&table.schedule)
                     _reschedule(table, slot)
+
+
+cdef Py_ssize_t _expiring_bytes(const Slot* slot) noexcept:
+    cdef Py_ssize_t position, total = 0
+    for position in range(slot.expiries.size):
+        total += counted_bytes(entry_of(timer_heap.timer_at(&slot.expiries, position)))
+    return total
 
 
 cdef inline bint _belongs_in_schedule(const KeyTable* table, const Slot* slot) noexcept:
@@ -337,7 +346,7 @@ cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, i
 cdef int check(KeyTable* table) except -1:
     """Raise InvariantError if an invariant is broken."""
     cdef Py_ssize_t[GROUP_COUNT] sizes, expiry_counts
-    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0, data_bytes = 0
+    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0, data_bytes = 0, expiring_bytes = 0
     cdef Slot* slot = next_slot(table, 0)
     memset(sizes, 0, sizeof(sizes))
     memset(expiry_counts, 0, sizeof(expiry_counts))
@@ -348,12 +357,14 @@ cdef int check(KeyTable* table) except -1:
         expiry_counts[slot.number // GROUP_SLOTS] += slot.expiries.size
         size += slot.entries.size
         expiry_count += slot.expiries.size
+        expiring_bytes += _expiring_bytes(slot)
         scheduled += slot.is_scheduled
         slot = next_slot(table, slot.number + 1)
     ensure(size == table.size and not memcmp(sizes, table.group_sizes, sizeof(sizes)), "the keys are counted")
     ensure(expiry_count == table.expiry_count, "the keys with an expiry are counted")
     ensure(not memcmp(expiry_counts, table.group_expiry_counts, sizeof(sizes)), "and so are each group's")
     ensure(data_bytes == table.data_bytes, "the bytes of all slots are counted")
+    ensure(expiring_bytes == table.expiring_bytes, "and so are those of the keys with an expiry")
     ensure(scheduled == table.schedule.size, "the schedule holds the scheduled slots")
     timer_heap.check(&table.schedule, _slot_precedes)
 

@@ -7,7 +7,7 @@ from collections.abc import Container, Sequence
 from itertools import compress
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT
+from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT, ExpiryIndex
 from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table
@@ -27,8 +27,9 @@ SLOT_BYTES = 320
 class KeySizes:
     """Its methods that change the count return the difference."""
 
-    def __init__(self) -> None:
-        self.total = 0
+    def __init__(self, expiries: ExpiryIndex) -> None:
+        self._expiries = expiries
+        self.total = self.expiring = 0
         self.by_slot = [0] * SLOT_COUNT
         self.by_group: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         """The last count of each value that is not a `bytes`."""
@@ -49,10 +50,14 @@ class KeySizes:
             self._forget(slot >> GROUP_SHIFT, key)
         if new is not None:
             added += self.of_key(slot, key, new, expires=False)
+        if added and old is not None and self.expiring and key in self._expiries.group_table(slot):
+            self.expiring += added
         return self._add(slot, added)
 
-    def add_expiries(self, slot: int, count: int) -> int:
-        return self._add(slot, count * EXPIRY_BYTES)
+    def add_expiry(self, slot: int, key: bytes, value: Value, sign: int) -> int:
+        """Count a key's new expiry, or with a sign of -1, its loss."""
+        self.expiring += sign * self.of_key(slot, key, value, expires=True)
+        return self._add(slot, sign * EXPIRY_BYTES)
 
     def _forget(self, group: int, key: bytes) -> None:
         del self.by_group[group][key]
@@ -70,11 +75,13 @@ class KeySizes:
 
     def check(self, tables: Sequence[Table[Value]], expiries: Container[bytes]) -> None:
         """Raise InvariantError unless the sums are those of the keys."""
-        sums = [0] * SLOT_COUNT
+        sums, expiring = [0] * SLOT_COUNT, 0
         for slot in compress(range(SLOT_COUNT), tables if self.total else ()):
             sums[slot] = SLOT_BYTES
             for key, value in tables[slot].items():
                 ensure(key_slot(key) == slot, "no key is in a slot that is not its own")
-                sums[slot] += self.of_key(slot, key, value, expires=key in expiries)
+                sums[slot] += (size := self.of_key(slot, key, value, expires=key in expiries))
+                expiring += size * (key in expiries)
         ensure(sums == self.by_slot, "the bytes of a slot's keys are counted")
         ensure(self.total == sum(sums), "the bytes of all slots are counted")
+        ensure(self.expiring == expiring, "and so are those of the keys with an expiry")

@@ -47,7 +47,7 @@ class KeyStore:
         self.expiries = ExpiryIndex()
         self.cursors: list[KeyCursor] = []
         self._size = 0
-        self._sizes = KeySizes()
+        self._sizes = KeySizes(self.expiries)
         self._access_times = [_NO_NUMBERS] * GROUP_COUNT
         self._frequencies = [_NO_NUMBERS] * GROUP_COUNT
         """The LFU counters at the last access. A key without an entry has the initial count."""
@@ -183,6 +183,11 @@ class KeyStore:
         """The memory of all keys. Each change of it is also added to `keyspace.data_bytes`."""
         return self._sizes.total
 
+    @property
+    def expiring_bytes(self) -> int:
+        """The memory of the keys with an expiry, which is what a volatile policy can evict."""
+        return self._sizes.expiring
+
     def slot_bytes(self, slot: int, /) -> int:
         return self._sizes.by_slot[slot]
 
@@ -229,8 +234,8 @@ class KeyStore:
             self.expiries.discard(slot, key)
         else:
             self.expiries.set(slot, key, expiry_ms)
-        if self.expiries.count != before:
-            self.keyspace.data_bytes += self._sizes.add_expiries(slot, self.expiries.count - before)
+        if added := self.expiries.count - before:
+            self.keyspace.data_bytes += self._sizes.add_expiry(slot, key, self.tables[slot][key], added)
 
     def next_expiry(self, until_ms: float = inf, /) -> tuple[int, bytes] | None:
         """Return the earliest expiry and its key, or None if there is none up to `until_ms`."""
