@@ -212,7 +212,7 @@ cdef class NativeCall:
             key_table.recount(&self.store.table, &self.place, _container(self.place.entry).memory_bytes())
 
     cdef void count_growth(self, Py_ssize_t added) noexcept:
-        """A faster `recount`, for a handler that knows what it has added."""
+        """A faster `recount`, for a handler that knows what it has added to a string or a stream."""
         key_table.recount(&self.store.table, &self.place, reference_of(self.place.entry).value_bytes + added)
         self.has_uncounted_change = False
 

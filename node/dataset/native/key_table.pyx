@@ -37,13 +37,15 @@ from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
 from shoal.node.dataset.native.lists import ListValue
 from shoal.node.dataset.native.sorted_sets import SortedSet
-from shoal.node.dataset.native.table_values import HashValue, SetValue
+from shoal.node.dataset.native.table_values import ExpiringHash, HashValue, SetValue
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.sizes import value_bytes as count_value
 
 cdef Py_ssize_t SLOT_BYTES = allocated(sizeof(Slot)) + 16  # even one key has an index of several cells
 cdef Py_ssize_t GROUP_BYTES = sizeof(Group)
 cdef frozenset CONTAINERS = frozenset({HashValue, ListValue, SetValue, SortedSet})  # counted without Python
+cdef type LISTED_CLASS = ExpiringHash
+cdef Py_ssize_t LISTED_BYTES = 32
 
 
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
@@ -65,6 +67,7 @@ cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expi
         reference.value_bytes = string_bytes(reference.value)
     else:
         reference.value_bytes = value.memory_bytes() if type(value) in CONTAINERS else count_value(value)
+        reference.value_bytes += _listed_bytes(reference.value, place.key.size)
     return _write(table, place, Slice(<char*>&reference, sizeof(reference)), True, expiry_ms)
 
 
@@ -76,9 +79,15 @@ cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) ex
 cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) noexcept:
     """Record the size of an existing key's object, which has changed in place."""
     cdef Reference reference = Reference(object_of(place.entry), value_bytes)
+    reference.value_bytes += _listed_bytes(reference.value, place.entry.key_size)
     cdef Py_ssize_t before = counted_bytes(place.entry)
     memcpy(<char*>payload_of(place.entry).data, &reference, sizeof(reference))
     count_entry(table, place.slot, place.entry, counted_bytes(place.entry) - before)
+
+
+cdef inline Py_ssize_t _listed_bytes(PyObject* value, Py_ssize_t key_size) noexcept:
+    """What a key takes in `ExpiringHashes`, which has a copy of it."""
+    return LISTED_BYTES + key_size if type(<object>value) is LISTED_CLASS else 0
 
 
 cdef int remove(KeyTable* table, const Place* place) except -1:

@@ -17,9 +17,6 @@ from shoal.node.dataset.structures.invariants import ensure
 cdef extern from "Python.h":
     void Py_SET_TYPE(object instance, PyTypeObject* kind)
 
-cdef enum:
-    LISTED_BYTES = 48  # a short key in `ExpiringHashes`
-
 
 @cython.no_gc
 cdef class SetValue(TableMapping):
@@ -111,7 +108,7 @@ cdef class ExpiringHash(HashValue):
         return type(self), (self.copy(),), (None, {"expiries": self.expiries.copy()})
 
     def memory_bytes(self):
-        return TableMapping.memory_bytes(self) + (expiry_table.memory_bytes(&self.times) + LISTED_BYTES)
+        return TableMapping.memory_bytes(self) + expiry_table.memory_bytes(&self.times)
 
     def take_due(self, now_ms, limit=inf):
         expired = []

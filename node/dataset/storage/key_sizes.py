@@ -11,6 +11,7 @@ from shoal.node.dataset.expiry.key_expiry import GROUP_SHIFT, ExpiryIndex
 from shoal.node.dataset.structures.allocation import DICT_ITEM_BYTES, STRING_BYTES
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.structures.table import Table
+from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value
 
@@ -45,7 +46,8 @@ class KeySizes:
         """Count a new value in place of an old one. None is a missing key."""
         added = 0 if old is None else -self.of_key(slot, key, old, expires=False)
         if new is not None and type(new) is not bytes:
-            self.by_group[slot >> GROUP_SHIFT][key] = value_bytes(new)
+            listed = len(key) if isinstance(new, ExpiringHash) else 0  # `ExpiringHashes` may have a copy
+            self.by_group[slot >> GROUP_SHIFT][key] = value_bytes(new) + listed
         elif old is not None and type(old) is not bytes:
             self._forget(slot >> GROUP_SHIFT, key)
         if new is not None:

@@ -35,6 +35,11 @@ SHAPES = {
     "hashes with expiring fields": [
         ("HSETEX", f"{{a}}:{n:09}", "EX", 1000 + n, "FIELDS", 2, "a", "value", "b", n) for n in NUMBERS
     ],
+    "long keys with expiring fields": [
+        (name, f"{{a}}:{n:0{200 + n % 2 * 3000}}", *args)
+        for n in range(400)
+        for name, *args in (("HSET", "a", n), ("HEXPIRE", 1000, "FIELDS", 1, "a"))
+    ],
     "expiring fields": [
         ("HSETEX", "key", "EX", 1000 + n, "FIELDS", 1, f"field:{n}", "value") for n in NUMBERS
     ],
