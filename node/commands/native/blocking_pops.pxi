@@ -6,9 +6,10 @@ from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, NativeCall,
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.timeouts cimport parse_timeout
 from shoal.node.commands.native.tree_replies cimport FLAT_PAIRS, NESTED_PAIRS, TEXTS, write_items, write_range
+from shoal.node.dataset.native cimport lists, sorted_sets
 from shoal.node.dataset.native.btree cimport Ranks, outermost
 from shoal.node.dataset.native.lists cimport ListValue
-from shoal.node.dataset.native.sorted_sets cimport SortedSet
+from shoal.node.dataset.native.sorted_sets cimport SortedSet, order_of
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer, write_null_array
 
@@ -112,22 +113,22 @@ cdef Outcome _take_elements(NativeCall call, ListValue value, Pop pop) except FA
     if not write_items(call, &value.elements, ranks, TEXTS):
         return DECLINED
     _propagate_pop(call, b"RPOP" if pop.from_end else b"LPOP", pop, ranks.count)
-    value.drop(ranks)
+    lists.drop(value, ranks)
     return finish_removal(call, "rpop" if pop.from_end else "lpop", ranks.count, value.elements.size)
 
 
 cdef Outcome _take_members(NativeCall call, SortedSet value, Pop pop) except FAILED:
-    cdef Ranks ranks = outermost(&value.ordered, pop.count or 1, pop.from_end)
+    cdef Ranks ranks = outermost(order_of(value), pop.count or 1, pop.from_end)
     write_array(&call.reply, 3 if pop.count == NO_COUNT else 2)
     write_bulk(&call.reply, call.place.key)
     if pop.count == NO_COUNT:
-        if not write_items(call, &value.ordered, ranks, FLAT_PAIRS):
+        if not write_items(call, order_of(value), ranks, FLAT_PAIRS):
             return DECLINED
-    elif not write_range(call, &value.ordered, ranks, NESTED_PAIRS):
+    elif not write_range(call, order_of(value), ranks, NESTED_PAIRS):
         return DECLINED
     _propagate_pop(call, b"ZPOPMAX" if pop.from_end else b"ZPOPMIN", pop, ranks.count)
-    value.drop(ranks)
-    return finish_removal(call, "zpopmax" if pop.from_end else "zpopmin", ranks.count, value.ordered.size)
+    sorted_sets.drop(value, ranks)
+    return finish_removal(call, "zpopmax" if pop.from_end else "zpopmin", ranks.count, order_of(value).size)
 
 
 cdef int _propagate_pop(NativeCall call, const char* name, Pop pop, Py_ssize_t taken) except -1:

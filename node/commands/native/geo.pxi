@@ -12,12 +12,13 @@ from shoal.node.commands.native.score_updates cimport (
     CH, NX, XX, is_allowed, is_change, parse_add_options
 )
 from shoal.node.commands.native.scores cimport parse_score
+from shoal.node.dataset.native cimport sorted_sets
 from shoal.node.dataset.native.btree cimport Cursor, Ranks, cursor_at, pace, read, read_at
 from shoal.node.dataset.native.btree_items cimport Item, text_of
 from shoal.node.dataset.native.geo_loops cimport (
     Shape, cell_at, distance, latitude_of, longitude_of, standard_text
 )
-from shoal.node.dataset.native.sorted_sets cimport Lookup, ScoreBound, SortedSet, as_sorted_set
+from shoal.node.dataset.native.sorted_sets cimport Lookup, ScoreBound, SortedSet, as_sorted_set, order_of
 from shoal.node.resp.native.buffer cimport (
     Buffer, Slice, append, format_integer, is_keyword, literal, parse_integer, release, slice_of
 )
@@ -66,7 +67,7 @@ cdef enum Presence:
 
 cdef Presence _find_point(SortedSet value, Slice member, Point* point) except ERROR:
     cdef Lookup found
-    value.look_up(member, &found)
+    sorted_sets.look_up(value, member, &found)
     if not found.exists:
         return ABSENT
     if not 0 <= found.score < MAX_SCORE:
@@ -143,9 +144,9 @@ cdef Outcome geoadd(NativeCall call) except FAILED:
         score = cell_at(point.longitude, point.latitude, STEP_MAX, LATITUDE_LIMIT)
         write_bulk_integer(&call.propagated, score)
         write_bulk(&call.propagated, call.argv[position + 2])
-        value.look_up(call.argv[position + 2], &member)
+        sorted_sets.look_up(value, call.argv[position + 2], &member)
         if is_allowed(options, &member, score) and is_change(&member, score):
-            value.store(&member, score)
+            sorted_sets.store(value, &member, score)
             added += not member.exists
             stored += 1
     if found is None and added:
@@ -341,8 +342,8 @@ cdef int _collect(SortedSet value, const Search* search, Buffer* matches) except
     cdef Point point
     cdef Item item
     for first, stop in shape.score_ranges():
-        ranks = value.ranks_within(ScoreBound(first, False), ScoreBound(stop, True))
-        cursor = cursor_at(&value.ordered, ranks.first)
+        ranks = sorted_sets.ranks_within(value, ScoreBound(first, False), ScoreBound(stop, True))
+        cursor = cursor_at(order_of(value), ranks.first)
         for rank in range(ranks.first, ranks.first + ranks.count):
             pace(rank)
             read(&cursor, 1, &item)
@@ -384,7 +385,7 @@ cdef SortedSet _as_result(SortedSet value, const Search* search, const Match* ma
     cdef Item item
     for index in range(count):
         pace(index)
-        read_at(&value.ordered, matches[index].rank, &item)
+        read_at(order_of(value), matches[index].rank, &item)
         scores[text_of(&item)] = matches[index].meters / search.unit if search.stores_distance else item.key
     return SortedSet.of(scores)
 
@@ -392,13 +393,13 @@ cdef SortedSet _as_result(SortedSet value, const Search* search, const Match* ma
 cdef Outcome _store_matches(NativeCall call, const Layout* layout, SortedSet result) except FAILED:
     call.count_read()
     call.look_up(layout.destination_at)
-    if result.ordered.size:
+    if order_of(result).size:
         call.add(result)
-        call.changed("georadiusstore" if layout.may_store else "geosearchstore", result.ordered.size)
+        call.changed("georadiusstore" if layout.may_store else "geosearchstore", order_of(result).size)
     elif call.place.entry is not NULL:
         call.remove()
         call.changed("del", 1)
-    write_integer(&call.reply, result.ordered.size)
+    write_integer(&call.reply, order_of(result).size)
     return DONE
 
 
@@ -411,7 +412,7 @@ cdef int _write_matches(
     write_array(&call.reply, count)
     for index in range(count):
         pace(index)
-        read_at(&value.ordered, matches[index].rank, &item)
+        read_at(order_of(value), matches[index].rank, &item)
         if parts:
             write_array(&call.reply, 1 + parts)
         write_bulk(&call.reply, item.text)

@@ -8,6 +8,7 @@ from shoal.node.commands.native.call cimport (
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.timeouts cimport parse_timeout
 from shoal.node.commands.native.tree_replies cimport TEXTS, write_items, write_range
+from shoal.node.dataset.native cimport lists
 from shoal.node.dataset.native.btree cimport Ranks, between, find, outermost, read_at
 from shoal.node.dataset.native.btree_items cimport Item, text_of
 from shoal.node.dataset.native.lists cimport ListValue
@@ -64,7 +65,7 @@ cdef Outcome _push(NativeCall call, bint left, bint creates) except FAILED:
     cdef ListValue value = ListValue.__new__(ListValue) if found is MISSING else found
     write_integer(&call.reply, value.elements.size + count)
     call.touch()
-    value.push(call.argv + 2, count, left)
+    lists.push(value, call.argv + 2, count, left)
     if found is MISSING:
         call.add(value)
     call.changed("lpush" if left else "rpush", count)
@@ -96,7 +97,7 @@ cdef Outcome _pop(NativeCall call, bint left) except FAILED:
         write_null(&call.reply, call.resp)
     if not write_items(call, &value.elements, ranks, TEXTS):
         return DECLINED
-    value.drop(ranks)
+    lists.drop(value, ranks)
     return finish_removal(call, "lpop" if left else "rpop", ranks.count, value.elements.size)
 
 
@@ -143,7 +144,7 @@ cdef Outcome _move(
     if blocks:
         call.touch()
         _propagate_without_timeout(call, name)
-    destination.push(&text, 1, to_left)
+    lists.push(destination, &text, 1, to_left)
     call.look_up(2)
     if found is MISSING:
         call.add(destination)
@@ -152,7 +153,7 @@ cdef Outcome _move(
         call.recount()
     call.changed("lpush" if to_left else "rpush", 1)
     call.look_up(1)
-    source.drop(outermost(&source.elements, 1, not from_left))
+    lists.drop(source, outermost(&source.elements, 1, not from_left))
     call.announce("lpop" if from_left else "rpop")
     if not source.elements.size:
         call.remove()
@@ -200,7 +201,7 @@ cdef Outcome lrem(NativeCall call) except FAILED:
     cdef int64_t most = max(count, -count) or value.elements.size
     cdef Ranks rest = outermost(&value.elements, value.elements.size, count < 0)
     while removed < most and (place := find(&value.elements, call.argv[3], rest)) >= 0:
-        value.drop(Ranks(place, 1, 1))
+        lists.drop(value, Ranks(place, 1, 1))
         rest = Ranks(place - 1, place, -1) if count < 0 else Ranks(place, value.elements.size - place, 1)
         removed += 1
     write_integer(&call.reply, removed)
@@ -216,7 +217,7 @@ cdef Outcome ltrim(NativeCall call) except FAILED:
     if count > MAX_ELEMENTS:
         return DECLINED
     write_ok(&call.reply)
-    value.keep(kept.first, kept.first + kept.count)
+    lists.keep(value, kept.first, kept.first + kept.count)
     if not count and value is not MISSING:
         call.announce("ltrim")
     return finish_removal(call, "ltrim", count, value.elements.size)

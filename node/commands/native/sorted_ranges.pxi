@@ -8,8 +8,9 @@ from shoal.node.commands.native.call cimport (
 from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.scores cimport parse_bound
 from shoal.node.commands.native.tree_replies cimport TEXTS, pairs_for, write_range
+from shoal.node.dataset.native cimport sorted_sets
 from shoal.node.dataset.native.btree cimport Ranks, between
-from shoal.node.dataset.native.sorted_sets cimport ScoreBound, SortedSet, as_sorted_set
+from shoal.node.dataset.native.sorted_sets cimport ScoreBound, SortedSet, as_sorted_set, order_of
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, parse_integer
 from shoal.node.resp.native.writer cimport write_integer
 
@@ -25,9 +26,9 @@ cdef bint _select(SortedSet value, By by, Slice low, Slice high, Ranks* ranks) e
     cdef ScoreBound lowest, highest
     cdef int64_t first, last
     if by == RANK and parse_integer(low, &first) and parse_integer(high, &last):
-        ranks[0] = between(&value.ordered, first, last)
+        ranks[0] = between(order_of(value), first, last)
     elif by == SCORE and parse_bound(low, &lowest) and parse_bound(high, &highest):
-        ranks[0] = value.ranks_within(lowest, highest)
+        ranks[0] = sorted_sets.ranks_within(value, lowest, highest)
     elif by == LEX and _is_lex_bound(low) and _is_lex_bound(high):
         first = _lex_rank(value, low, low.data[0] == c'(')
         ranks[0] = Ranks(first, max(_lex_rank(value, high, high.data[0] == c'[') - first, 0), 1)
@@ -42,8 +43,8 @@ cdef inline bint _is_lex_bound(Slice bound) noexcept:
 
 cdef Py_ssize_t _lex_rank(SortedSet value, Slice bound, bint after) except -1:
     if bound.data[0] in b"+-":
-        return value.ordered.size if bound.data[0] == c'+' else 0
-    return value.rank_of_text(Slice(bound.data + 1, bound.size - 1), after)
+        return order_of(value).size if bound.data[0] == c'+' else 0
+    return sorted_sets.rank_of_text(value, Slice(bound.data + 1, bound.size - 1), after)
 
 
 # --- counting and removing ---------------------------------------------------------------------------
@@ -87,8 +88,8 @@ cdef Outcome _remove(NativeCall call, By by, str event) except FAILED:
     if ranks.count > MAX_ELEMENTS:
         return DECLINED
     write_integer(&call.reply, ranks.count)
-    value.drop(ranks)
-    return finish_removal(call, event, ranks.count, value.ordered.size)
+    sorted_sets.drop(value, ranks)
+    return finish_removal(call, event, ranks.count, order_of(value).size)
 
 
 # --- reading -----------------------------------------------------------------------------------------
@@ -136,9 +137,9 @@ cdef Outcome _read(NativeCall call, By by, bint reverse) except FAILED:
     if is_swapped:
         ranks = Ranks(ranks.first + ranks.count - 1, ranks.count, -1)
     elif query.reverse:
-        ranks = Ranks(value.ordered.size - 1 - ranks.first, ranks.count, -1)
+        ranks = Ranks(order_of(value).size - 1 - ranks.first, ranks.count, -1)
     ranks = _limited(ranks, query.offset, query.limit)
-    if not write_range(call, &value.ordered, ranks, pairs_for(call) if query.with_scores else TEXTS):
+    if not write_range(call, order_of(value), ranks, pairs_for(call) if query.with_scores else TEXTS):
         return DECLINED
     call.count_read()
     return DONE

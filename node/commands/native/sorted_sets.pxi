@@ -10,8 +10,9 @@ from shoal.node.commands.native.removal cimport finish_removal
 from shoal.node.commands.native.score_updates cimport CH, INCR, is_allowed, is_change, parse_add_options
 from shoal.node.commands.native.scores cimport parse_score
 from shoal.node.commands.native.tree_replies cimport FLAT_PAIRS, pairs_for, write_range
+from shoal.node.dataset.native cimport sorted_sets
 from shoal.node.dataset.native.btree cimport Ranks, outermost
-from shoal.node.dataset.native.sorted_sets cimport Lookup, SortedSet, as_sorted_set
+from shoal.node.dataset.native.sorted_sets cimport Lookup, SortedSet, as_sorted_set, order_of
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, parse_integer
 from shoal.node.resp.native.writer cimport (
     write_array, write_double, write_integer, write_null, write_null_array
@@ -44,9 +45,9 @@ cdef Outcome zadd(NativeCall call) except FAILED:
     for position in range(first, call.argc, 2):
         if position > first:
             parse_score(call.argv[position], &score)
-        value.look_up(call.argv[position + 1], &member)
+        sorted_sets.look_up(value, call.argv[position + 1], &member)
         if is_allowed(options, &member, score) and is_change(&member, score):
-            value.store(&member, score)
+            sorted_sets.store(value, &member, score)
             added += not member.exists
             stored += 1
     if found is None and added:
@@ -67,7 +68,7 @@ cdef Outcome _increment(NativeCall call, const Slice* pair, int options) except 
     cdef double score
     if value is None or not parse_score(pair[0], &score):
         return DECLINED
-    value.look_up(pair[1], &member)
+    sorted_sets.look_up(value, pair[1], &member)
     if member.exists:
         score += member.score
     if isnan(score) or _is_negative_zero(score):
@@ -78,7 +79,7 @@ cdef Outcome _increment(NativeCall call, const Slice* pair, int options) except 
         return DONE
     write_double(&call.reply, score, call.resp)
     if is_change(&member, score):
-        value.store(&member, score)
+        sorted_sets.store(value, &member, score)
         if found is None:
             call.add(value)
         call.changed("zincr", 1)
@@ -95,12 +96,12 @@ cdef Outcome zrem(NativeCall call) except FAILED:
     if value is None or call.argc > MAX_ELEMENTS:
         return DECLINED
     for position in range(2, call.argc):
-        value.look_up(call.argv[position], &member)
+        sorted_sets.look_up(value, call.argv[position], &member)
         if member.exists:
-            value.delete(&member)
+            sorted_sets.delete(value, &member)
             count += 1
     write_integer(&call.reply, count)
-    return finish_removal(call, "zrem", count, value.ordered.size)
+    return finish_removal(call, "zrem", count, order_of(value).size)
 
 
 cdef Outcome zpopmin(NativeCall call) except FAILED:
@@ -117,11 +118,11 @@ cdef Outcome _pop_members(NativeCall call, bint highest) except FAILED:
     cdef int64_t count = 1
     if value is None or call.argc > 3 or (has_count and not parse_integer(call.argv[2], &count)) or count < 0:
         return DECLINED
-    cdef Ranks ranks = outermost(&value.ordered, count, highest)
-    if not write_range(call, &value.ordered, ranks, pairs_for(call) if has_count else FLAT_PAIRS):
+    cdef Ranks ranks = outermost(order_of(value), count, highest)
+    if not write_range(call, order_of(value), ranks, pairs_for(call) if has_count else FLAT_PAIRS):
         return DECLINED
-    value.drop(ranks)
-    return finish_removal(call, "zpopmax" if highest else "zpopmin", ranks.count, value.ordered.size)
+    sorted_sets.drop(value, ranks)
+    return finish_removal(call, "zpopmax" if highest else "zpopmin", ranks.count, order_of(value).size)
 
 
 # --- counts, scores and ranks ------------------------------------------------------------------------
@@ -131,7 +132,7 @@ cdef Outcome zcard(NativeCall call) except FAILED:
     cdef SortedSet value = as_sorted_set(call.find())
     if value is None:
         return DECLINED
-    write_integer(&call.reply, value.ordered.size)
+    write_integer(&call.reply, order_of(value).size)
     call.count_read()
     return DONE
 
@@ -144,7 +145,7 @@ cdef Outcome zscore(NativeCall call) except FAILED:
     if value is None or call.argc > MAX_ELEMENTS:
         return DECLINED
     for position in range(2, call.argc):
-        value.look_up(call.argv[position], &member)
+        sorted_sets.look_up(value, call.argv[position], &member)
         if member.exists:
             write_double(&call.reply, member.score, call.resp)
         else:
@@ -173,15 +174,15 @@ cdef Outcome _rank(NativeCall call, bint from_top) except FAILED:
     cdef Lookup member
     if value is None or call.argc > 3 + with_score:
         return DECLINED
-    value.look_up(call.argv[2], &member)
+    sorted_sets.look_up(value, call.argv[2], &member)
     call.count_read()
     if not member.exists:
         (write_null_array if with_score else write_null)(&call.reply, call.resp)
         return DONE
-    rank = value.rank_of(&member)
+    rank = sorted_sets.rank_of(value, &member)
     if with_score:
         write_array(&call.reply, 2)
-    write_integer(&call.reply, value.ordered.size - 1 - rank if from_top else rank)
+    write_integer(&call.reply, order_of(value).size - 1 - rank if from_top else rank)
     if with_score:
         write_double(&call.reply, member.score, call.resp)
     return DONE

@@ -6,12 +6,10 @@ from shoal.node.resp.native.buffer cimport Slice
 
 @cython.final
 cdef class ListValue:
+    # It has no cdef methods, because they would add a pointer to every instance.
     cdef Tree elements
 
-    cdef int push(self, const Slice* elements, Py_ssize_t count, bint left) except -1
-    cdef int drop(self, Ranks ranks) except -1
-    cdef int keep(self, Py_ssize_t first, Py_ssize_t stop) except -1
 
-    cdef int _insert(self, Py_ssize_t place, Slice text, bytes source) except -1
-    cdef Py_ssize_t _push_all(self, elements, bint left) except -1
-    cdef bytes _pop(self, Py_ssize_t place)
+cdef int push(ListValue value, const Slice* elements, Py_ssize_t count, bint left) except -1
+cdef int drop(ListValue value, Ranks ranks) except -1
+cdef int keep(ListValue value, Py_ssize_t first, Py_ssize_t stop) except -1

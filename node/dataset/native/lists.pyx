@@ -43,44 +43,15 @@ cdef class ListValue:
 
     # --- adding: a push that fails adds nothing ----------------------------------------------------
 
-    cdef int _insert(self, Py_ssize_t place, Slice text, bytes source) except -1:
-        cdef Item item
-        item.key = item.value = 0
-        _owner = set_text(&item, text, source, MAX_INLINE_BYTES)
-        return btree.insert(&self.elements, place, &item)
-
-    cdef int push(self, const Slice* elements, Py_ssize_t count, bint left) except -1:
-        cdef Py_ssize_t pushed = 0
-        try:
-            for pushed in range(count):
-                self._insert(0 if left else self.elements.size, elements[pushed], None)
-        except MemoryError:
-            self.drop(outermost(&self.elements, pushed, not left))
-            raise
-        return 0
-
-    cdef Py_ssize_t _push_all(self, elements, bint left) except -1:
-        cdef Py_ssize_t pushed = 0
-        try:
-            for element in elements:
-                text = as_bytes(element)
-                self._insert(0 if left else self.elements.size, slice_of(text), text)
-                pushed += 1
-                btree.pace(pushed)
-        except BaseException:
-            self.drop(outermost(&self.elements, pushed, not left))
-            raise
-        return self.elements.size
-
     def push_left(self, elements):
-        return self._push_all(elements, True)
+        return _push_all(self, elements, True)
 
     def push_right(self, elements):
-        return self._push_all(elements, False)
+        return _push_all(self, elements, False)
 
     def insert(self, Py_ssize_t place, element):
         text = as_bytes(element)
-        self._insert(place, slice_of(text), text)
+        _insert(self, place, slice_of(text), text)
 
     def __setitem__(self, Py_ssize_t place, element):
         cdef Item item
@@ -91,43 +62,23 @@ cdef class ListValue:
 
     # --- removing ----------------------------------------------------------------------------------
 
-    cdef int drop(self, Ranks ranks) except -1:
-        return btree.remove(&self.elements, lowest(ranks), lowest(ranks) + ranks.count)
-
-    cdef int keep(self, Py_ssize_t first, Py_ssize_t stop) except -1:
-        """Remove everything outside `[first, stop)`."""
-        if not 0 <= first <= stop <= self.elements.size:
-            raise IndexError("index out of range")
-        if first:  # so that the second removal cannot fail
-            btree.unshare(&self.elements, 0)
-            btree.unshare(&self.elements, first - 1)
-        btree.remove(&self.elements, stop, self.elements.size)
-        return btree.remove(&self.elements, 0, first)
-
-    cdef bytes _pop(self, Py_ssize_t place):
-        cdef Item item
-        btree.read_at(&self.elements, place, &item)
-        element = text_of(&item)
-        btree.remove(&self.elements, place, place + 1)
-        return element
-
     def pop_left(self):
-        return self._pop(0)
+        return _pop(self, 0)
 
     def pop_right(self):
-        return self._pop(self.elements.size - 1)
+        return _pop(self, self.elements.size - 1)
 
     def remove(self, Py_ssize_t place):
-        self._pop(place)
+        _pop(self, place)
 
     def take(self, count, *, bint left):
         cdef Ranks ranks = outermost(&self.elements, min(count, self.size), not left)
         taken = list(btree.iterate(&self.elements, ranks, TEXT))
-        self.drop(ranks)
+        drop(self, ranks)
         return taken
 
     def trim(self, first, last):
-        self.keep(first, last + 1)
+        keep(self, first, last + 1)
 
     def remove_matching(self, element, count):
         text = as_bytes(element)
@@ -187,6 +138,61 @@ cdef class ListValue:
 
     def check(self):
         btree.check(&self.elements)
+
+
+cdef int _insert(ListValue value, Py_ssize_t place, Slice text, bytes source) except -1:
+    cdef Item item
+    item.key = item.value = 0
+    _owner = set_text(&item, text, source, MAX_INLINE_BYTES)
+    return btree.insert(&value.elements, place, &item)
+
+
+cdef int push(ListValue value, const Slice* elements, Py_ssize_t count, bint left) except -1:
+    cdef Py_ssize_t pushed = 0
+    try:
+        for pushed in range(count):
+            _insert(value, 0 if left else value.elements.size, elements[pushed], None)
+    except MemoryError:
+        drop(value, outermost(&value.elements, pushed, not left))
+        raise
+    return 0
+
+
+cdef Py_ssize_t _push_all(ListValue value, elements, bint left) except -1:
+    cdef Py_ssize_t pushed = 0
+    try:
+        for element in elements:
+            text = as_bytes(element)
+            _insert(value, 0 if left else value.elements.size, slice_of(text), text)
+            pushed += 1
+            btree.pace(pushed)
+    except BaseException:
+        drop(value, outermost(&value.elements, pushed, not left))
+        raise
+    return value.elements.size
+
+
+cdef int drop(ListValue value, Ranks ranks) except -1:
+    return btree.remove(&value.elements, lowest(ranks), lowest(ranks) + ranks.count)
+
+
+cdef int keep(ListValue value, Py_ssize_t first, Py_ssize_t stop) except -1:
+    """Remove everything outside `[first, stop)`."""
+    if not 0 <= first <= stop <= value.elements.size:
+        raise IndexError("index out of range")
+    if first:  # so that the second removal cannot fail
+        btree.unshare(&value.elements, 0)
+        btree.unshare(&value.elements, first - 1)
+    btree.remove(&value.elements, stop, value.elements.size)
+    return btree.remove(&value.elements, 0, first)
+
+
+cdef bytes _pop(ListValue value, Py_ssize_t place):
+    cdef Item item
+    btree.read_at(&value.elements, place, &item)
+    element = text_of(&item)
+    btree.remove(&value.elements, place, place + 1)
+    return element
 
 
 cdef list _framed(ListValue value, Ranks ranks):

@@ -18,21 +18,46 @@ cdef struct ScoreBound:
     bint is_open
 
 
+cdef struct Trees:
+    Tree order, index
+
+
+cdef enum:
+    LARGE_MARK = -1
+
+
+cdef struct Large:
+    Trees* trees
+    Py_ssize_t mark  # where a `Tree` has its size
+
+
+cdef union Storage:
+    # 16 bytes, which keeps the Python object at 32. All zeros is an empty set.
+    Tree small  # the order of a set without an index
+    Large large
+
+
 @cython.final
 cdef class SortedSet:
-    cdef Tree ordered, index
-
-    cdef bint fill(self, const Slice* members, const double* scores, Py_ssize_t count) except -1
-    cdef int look_up(self, Slice member, Lookup* found) except -1
-    cdef Py_ssize_t rank_of(self, const Lookup* found) noexcept
-    cdef Ranks ranks_within(self, ScoreBound low, ScoreBound high) noexcept
-    cdef Py_ssize_t rank_of_text(self, Slice text, bint after) except -1
-    cdef int store(self, const Lookup* found, double score) except -1
-    cdef int delete(self, const Lookup* found) except -1
-    cdef int drop(self, Ranks ranks) except -1
-
-    cdef int _drop_most(self, Py_ssize_t first, Py_ssize_t stop) except -1
-    cdef Ranks _checked(self, ranks) except *
+    # It has no cdef methods, because they would add a pointer to every instance.
+    cdef Storage storage
 
 
 cdef SortedSet as_sorted_set(found)
+cdef bint fill(SortedSet value, const Slice* members, const double* scores, Py_ssize_t count) except -1
+cdef int look_up(SortedSet value, Slice member, Lookup* found) except -1
+cdef Py_ssize_t rank_of(SortedSet value, const Lookup* found) noexcept
+cdef Ranks ranks_within(SortedSet value, ScoreBound low, ScoreBound high) noexcept
+cdef Py_ssize_t rank_of_text(SortedSet value, Slice text, bint after) except -1
+cdef int store(SortedSet value, const Lookup* found, double score) except -1
+cdef int delete(SortedSet value, const Lookup* found) except -1
+cdef int drop(SortedSet value, Ranks ranks) except -1
+
+
+cdef inline bint has_trees(SortedSet value) noexcept:
+    return value.storage.large.mark == LARGE_MARK
+
+
+cdef inline Tree* order_of(SortedSet value) noexcept:
+    """The members by score. The pointer is valid until the set changes."""
+    return &value.storage.large.trees.order if has_trees(value) else &value.storage.small

@@ -29,12 +29,16 @@ cdef enum:
     HASH_BITS = 31  # four bytes in a leaf
     MAX_SCANNED_AT_ONCE = 512  # a scan returns all members of a set up to this size
 
+cdef Tree NO_INDEX  # stays empty
+
 
 @cython.final
 cdef class SortedSet:
     def __dealloc__(self):
-        btree.release(&self.ordered)
-        btree.release(&self.index)
+        btree.release(order_of(self))
+        if has_trees(self):
+            btree.release(_index_of(self))
+            PyMem_Free(self.storage.large.trees)
 
     @staticmethod
     def of(scores):
@@ -48,7 +52,7 @@ cdef class SortedSet:
             item.key, item.value = row.score, 0
             set_text(&item, slice_of(<bytes>row.member), <bytes>row.member, MAX_COPIED_MEMBER_BYTES)
             builder.append(&item)
-        result.ordered = builder.finish()
+        order_of(result)[0] = builder.finish()
         _build_index(result)
         return result
 
@@ -60,28 +64,10 @@ cdef class SortedSet:
             return result
         for member, score in zip(members, scores):
             text = as_bytes(member)
-            result.look_up(slice_of(text), &found)
-            result.store(&found, score)
-            btree.pace(result.ordered.size)
+            look_up(result, slice_of(text), &found)
+            store(result, &found, score)
+            btree.pace(order_of(result).size)
         return result
-
-    cdef bint fill(self, const Slice* members, const double* scores, Py_ssize_t count) except -1:
-        """Fill a new set with distinct members in ascending or descending order. Otherwise returns False."""
-        cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
-        cdef Py_ssize_t rank, at, step = -1 if count > 1 and _precedes(members, scores, 1, 0) else 1
-        cdef Item item
-        for rank in range(count):
-            at = rank if step > 0 else count - 1 - rank
-            if isnan(scores[at]) or (rank and not _precedes(members, scores, at - step, at)):
-                return False
-            item.key, item.value = scores[at], 0
-            _owner = set_text(&item, members[at], None, MAX_COPIED_MEMBER_BYTES)
-            builder.append(&item)
-        self.ordered = builder.finish()
-        if _build_index(self) if count > MAX_UNINDEXED_SIZE else _are_distinct(members, count):
-            return True
-        btree.release(&self.ordered)
-        return False
 
     @staticmethod
     def in_order(scores):
@@ -95,31 +81,33 @@ cdef class SortedSet:
         return members, numbers
 
     def pieces(self):
-        return btree.pieces(&self.ordered) + btree.pieces(&self.index)
+        return btree.pieces(order_of(self)) + btree.pieces(_index_of(self))
 
     def copied(self):
-        cdef SortedSet result = SortedSet.__new__(SortedSet)
-        result.ordered, result.index = btree.copy(&self.ordered), btree.copy(&self.index)
+        cdef SortedSet result = _without_index(self)
+        if has_trees(self):
+            _add_trees(result)
+            _index_of(result)[0] = btree.copy(_index_of(self))
         return result
 
     def part(self, ranks):
-        cdef Ranks kept = self._checked(ranks)
-        cdef SortedSet result = self.copied()
-        if kept.count < self.ordered.size:
-            btree.release(&result.index)
-            btree.remove(&result.ordered, btree.lowest(kept) + kept.count, result.ordered.size)
-            btree.remove(&result.ordered, 0, btree.lowest(kept))
-            _build_index(result)
+        cdef Ranks kept = _checked(self, ranks)
+        if kept.count == order_of(self).size:
+            return self.copied()
+        cdef SortedSet result = _without_index(self)
+        btree.remove(order_of(result), btree.lowest(kept) + kept.count, order_of(result).size)
+        btree.remove(order_of(result), 0, btree.lowest(kept))
+        _build_index(result)
         return result
 
     def __len__(self):
-        return self.ordered.size
+        return order_of(self).size
 
     def __iter__(self):
         return _iterate(self, KEY_AND_TEXT)
 
     def __reversed__(self):
-        return btree.iterate(&self.ordered, outermost(&self.ordered, self.ordered.size, True), KEY_AND_TEXT)
+        return btree.iterate(order_of(self), outermost(order_of(self), len(self), True), KEY_AND_TEXT)
 
     def items(self):
         return _iterate(self, TEXT_AND_KEY)
@@ -130,78 +118,21 @@ cdef class SortedSet:
 
     # --- single members ----------------------------------------------------------------------------
 
-    cdef int look_up(self, Slice member, Lookup* found) except -1:
-        cdef Cursor cursor
-        cdef Item item
-        found[0] = Lookup(member, False, 0, 0, 0)
-        if self.index.size:
-            found.member_hash = _hash(member)
-            cursor = btree.bisect(&self.index, &found.member_hash, &member, False)
-            found.position = cursor.rank
-            if cursor.rank < self.index.size:
-                btree.read(&cursor, 0, &item)
-                found.exists, found.score = equals(item.text, member), item.value
-        else:
-            found.position = btree.find(&self.ordered, member, Ranks(0, self.ordered.size, 1))
-            if found.position >= 0:
-                btree.read_at(&self.ordered, found.position, &item)
-                found.exists, found.score = True, item.key
-        return 0
-
-    cdef Py_ssize_t rank_of(self, const Lookup* found) noexcept:
-        """The member must exist."""
-        return _position(&self.ordered, found.score, found.member) if self.index.size else found.position
-
-    cdef int store(self, const Lookup* found, double score) except -1:
-        """Add the member or change its score."""
-        _require_number(score)
-        cdef Item item
-        cdef Py_ssize_t old_rank = 0, rank = _position(&self.ordered, score, found.member)
-        if found.exists:
-            old_rank = self.rank_of(found)
-            btree.unshare(&self.ordered, old_rank)
-        _owner = set_text(&item, found.member, None, MAX_COPIED_MEMBER_BYTES)
-        item.key, item.value = score, 0
-        btree.insert(&self.ordered, rank, &item)
-        item.key, item.value = found.member_hash, score
-        try:
-            if self.index.size and found.exists:
-                btree.replace(&self.index, found.position, &item)
-            elif self.index.size:
-                btree.insert(&self.index, found.position, &item)
-            elif not found.exists:
-                _build_index(self)
-        except MemoryError:
-            btree.remove(&self.ordered, rank, rank + 1)
-            raise
-        if found.exists:
-            old_rank += rank <= old_rank
-            btree.remove(&self.ordered, old_rank, old_rank + 1)
-        return 0
-
-    cdef int delete(self, const Lookup* found) except -1:
-        """The member must exist."""
-        cdef Py_ssize_t rank = self.rank_of(found)
-        if self.index.size:
-            btree.unshare(&self.ordered, rank)
-            btree.remove(&self.index, found.position, found.position + 1)
-        return btree.remove(&self.ordered, rank, rank + 1)
-
     def add(self, member, double score):
         cdef Lookup found
         text = as_bytes(member)
-        self.look_up(slice_of(text), &found)
+        look_up(self, slice_of(text), &found)
         if found.exists and found.score == score:
             return None
-        self.store(&found, score)
+        store(self, &found, score)
         return not found.exists
 
     def discard(self, member):
         cdef Lookup found
         text = as_bytes(member)
-        self.look_up(slice_of(text), &found)
+        look_up(self, slice_of(text), &found)
         if found.exists:
-            self.delete(&found)
+            delete(self, &found)
         return found.exists
 
     # --- ranks -------------------------------------------------------------------------------------
@@ -209,20 +140,15 @@ cdef class SortedSet:
     def rank(self, member):
         cdef Lookup found
         text = as_bytes(member)
-        self.look_up(slice_of(text), &found)
-        return self.rank_of(&found) if found.exists else None
+        look_up(self, slice_of(text), &found)
+        return rank_of(self, &found) if found.exists else None
 
     def ranks_between(self, Py_ssize_t start, Py_ssize_t stop):
-        return _as_range(btree.between(&self.ordered, start, stop))
-
-    cdef Ranks ranks_within(self, ScoreBound low, ScoreBound high) noexcept:
-        cdef Py_ssize_t first = btree.bisect(&self.ordered, &low.score, NULL, low.is_open).rank
-        cdef Py_ssize_t stop = btree.bisect(&self.ordered, &high.score, NULL, not high.is_open).rank
-        return Ranks(first, max(stop - first, 0), 1)
+        return _as_range(btree.between(order_of(self), start, stop))
 
     def ranks_of_scores(self, scores):
         low, high, low_open, high_open = scores
-        return _as_range(self.ranks_within(ScoreBound(low, low_open), ScoreBound(high, high_open)))
+        return _as_range(ranks_within(self, ScoreBound(low, low_open), ScoreBound(high, high_open)))
 
     def ranks_of_members(self, members):
         if members.nothing:
@@ -232,99 +158,47 @@ cdef class SortedSet:
         stop = len(self) if high is None else _rank_of_bytes(self, high.member, not high.open)
         return _as_range(Ranks(first, stop - first, 1))
 
-    cdef Py_ssize_t rank_of_text(self, Slice text, bint after) except -1:
-        """Skip the members that are less than the text, and with `after` also an equal one."""
-        cdef Item last
-        if not self.ordered.size:
-            return 0
-        btree.read_at(&self.ordered, self.ordered.size - 1, &last)
-        cdef Py_ssize_t order = memcmp(last.text.data, text.data, min(last.text.size, text.size))
-        if (order or last.text.size - text.size) < after:  # as in Redis, even if the scores differ
-            return self.ordered.size
-        return btree.bisect(&self.ordered, NULL, &text, after).rank
-
-    cdef Ranks _checked(self, ranks) except *:
-        """Convert a `range`."""
-        cdef Ranks result = Ranks(0, len(ranks), 1)
-        if result.count:
-            result.first, result.step = ranks.start, ranks.step
-            if result.step not in (1, -1):
-                raise ValueError("ranks must be contiguous")
-            if not (0 <= result.first < self.ordered.size and result.count <= self.ordered.size):
-                raise IndexError("rank out of range")
-            if not 0 <= btree.lowest(result) <= self.ordered.size - result.count:
-                raise IndexError("rank out of range")
-        return result
-
     # --- reading and removing by rank --------------------------------------------------------------
 
     def at(self, ranks):
-        return list(btree.iterate(&self.ordered, self._checked(ranks), TEXT_AND_KEY))
+        return list(btree.iterate(order_of(self), _checked(self, ranks), TEXT_AND_KEY))
 
     def members(self, ranks):
-        return list(btree.iterate(&self.ordered, self._checked(ranks), TEXT))
+        return list(btree.iterate(order_of(self), _checked(self, ranks), TEXT))
 
     def members_of_scores(self, scores):
         return self.members(self.ranks_of_scores(scores))
 
     def scores_at(self, ranks):
-        return list(btree.iterate(&self.ordered, self._checked(ranks), KEY))
+        return list(btree.iterate(order_of(self), _checked(self, ranks), KEY))
 
     def pop(self, bint highest):
-        cdef Ranks ranks = outermost(&self.ordered, 1, highest)
+        cdef Ranks ranks = outermost(order_of(self), 1, highest)
         cdef Item item
-        btree.read_at(&self.ordered, ranks.first, &item)
+        btree.read_at(order_of(self), ranks.first, &item)
         popped = text_of(&item), item.key
-        self.drop(ranks)
+        drop(self, ranks)
         return popped
 
     def remove(self, ranks):
-        self.drop(self._checked(ranks))
-
-    cdef int drop(self, Ranks ranks) except -1:
-        """After a MemoryError, the set is valid but may still hold some of the members."""
-        cdef Py_ssize_t position, first = btree.lowest(ranks), rank = first, stop = first + ranks.count
-        cdef Item item
-        if not self.index.size:
-            return btree.remove(&self.ordered, first, stop)
-        if ranks.count > self.ordered.size // 2:
-            return self._drop_most(first, stop)
-        try:
-            while rank < stop:
-                btree.unshare(&self.ordered, rank)
-                btree.read_at(&self.ordered, rank, &item)
-                position = _position(&self.index, _hash(item.text), item.text)
-                btree.remove(&self.index, position, position + 1)
-                rank += 1
-                btree.pace(rank - first)
-        finally:
-            btree.remove(&self.ordered, first, rank)
-        return 0
-
-    cdef int _drop_most(self, Py_ssize_t first, Py_ssize_t stop) except -1:
-        """Build a new index for the members that stay, which is less work than updating the old one."""
-        cdef SortedSet rest = self.copied()
-        btree.release(&rest.index)
-        btree.remove(&rest.ordered, first, stop)
-        _build_index(rest)
-        self.ordered, rest.ordered = rest.ordered, self.ordered
-        self.index, rest.index = rest.index, self.index
-        return 0
+        drop(self, _checked(self, ranks))
 
     # --- inspecting --------------------------------------------------------------------------------
 
     def memory_bytes(self):
-        cdef Py_ssize_t index_bytes = btree.memory_bytes(&self.index, False)  # it has the same long members
-        return sizeof(SortedSet) + btree.memory_bytes(&self.ordered, True) + index_bytes
+        cdef Py_ssize_t size = sizeof(SortedSet) + btree.memory_bytes(order_of(self), True)
+        if has_trees(self):
+            size += sizeof(Trees) + btree.memory_bytes(_index_of(self), False)  # it has the same long members
+        return size
 
     def __sizeof__(self):
         return self.memory_bytes()
 
     def check(self):
-        btree.check(&self.ordered)
-        btree.check(&self.index)
-        if self.index.size or self.ordered.size > MAX_UNINDEXED_SIZE:
-            ensure(self.index.size == self.ordered.size, "the index has one item for each member")
+        btree.check(order_of(self))
+        btree.check(_index_of(self))
+        if _index_of(self).size or order_of(self).size > MAX_UNINDEXED_SIZE:
+            ensure(_index_of(self).size == order_of(self).size, "the index has one item for each member")
         cdef Scores scores = self.scores
         cdef bint is_sorted = True, is_found = True
         previous = ()
@@ -346,6 +220,166 @@ cdef SortedSet as_sorted_set(found):
     return <SortedSet>found if type(found) is SortedSet else None
 
 
+cdef bint fill(SortedSet value, const Slice* members, const double* scores, Py_ssize_t count) except -1:
+    """Fill a new set with distinct members in ascending or descending order. Otherwise returns False."""
+    cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+    cdef Py_ssize_t rank, at, step = -1 if count > 1 and _precedes(members, scores, 1, 0) else 1
+    cdef Item item
+    for rank in range(count):
+        at = rank if step > 0 else count - 1 - rank
+        if isnan(scores[at]) or (rank and not _precedes(members, scores, at - step, at)):
+            return False
+        item.key, item.value = scores[at], 0
+        _owner = set_text(&item, members[at], None, MAX_COPIED_MEMBER_BYTES)
+        builder.append(&item)
+    order_of(value)[0] = builder.finish()
+    if _build_index(value) if count > MAX_UNINDEXED_SIZE else _are_distinct(members, count):
+        return True
+    btree.release(order_of(value))
+    return False
+
+
+cdef int look_up(SortedSet value, Slice member, Lookup* found) except -1:
+    cdef Cursor cursor
+    cdef Item item
+    found[0] = Lookup(member, False, 0, 0, 0)
+    if _index_of(value).size:
+        found.member_hash = _hash(member)
+        cursor = btree.bisect(_index_of(value), &found.member_hash, &member, False)
+        found.position = cursor.rank
+        if cursor.rank < _index_of(value).size:
+            btree.read(&cursor, 0, &item)
+            found.exists, found.score = equals(item.text, member), item.value
+    else:
+        found.position = btree.find(order_of(value), member, Ranks(0, order_of(value).size, 1))
+        if found.position >= 0:
+            btree.read_at(order_of(value), found.position, &item)
+            found.exists, found.score = True, item.key
+    return 0
+
+
+cdef Py_ssize_t rank_of(SortedSet value, const Lookup* found) noexcept:
+    """The member must exist."""
+    return _position(order_of(value), found.score, found.member) if _index_of(value).size else found.position
+
+
+cdef int store(SortedSet value, const Lookup* found, double score) except -1:
+    """Add the member or change its score."""
+    _require_number(score)
+    cdef Item item
+    cdef Py_ssize_t old_rank = 0, rank = _position(order_of(value), score, found.member)
+    if found.exists:
+        old_rank = rank_of(value, found)
+        btree.unshare(order_of(value), old_rank)
+    _owner = set_text(&item, found.member, None, MAX_COPIED_MEMBER_BYTES)
+    item.key, item.value = score, 0
+    btree.insert(order_of(value), rank, &item)
+    item.key, item.value = found.member_hash, score
+    try:
+        if _index_of(value).size and found.exists:
+            btree.replace(_index_of(value), found.position, &item)
+        elif _index_of(value).size:
+            btree.insert(_index_of(value), found.position, &item)
+        elif not found.exists:
+            _build_index(value)
+    except MemoryError:
+        btree.remove(order_of(value), rank, rank + 1)
+        raise
+    if found.exists:
+        old_rank += rank <= old_rank
+        btree.remove(order_of(value), old_rank, old_rank + 1)
+    return 0
+
+
+cdef int delete(SortedSet value, const Lookup* found) except -1:
+    """The member must exist."""
+    cdef Py_ssize_t rank = rank_of(value, found)
+    if _index_of(value).size:
+        btree.unshare(order_of(value), rank)
+        btree.remove(_index_of(value), found.position, found.position + 1)
+    return btree.remove(order_of(value), rank, rank + 1)
+
+
+cdef Ranks ranks_within(SortedSet value, ScoreBound low, ScoreBound high) noexcept:
+    cdef Py_ssize_t first = btree.bisect(order_of(value), &low.score, NULL, low.is_open).rank
+    cdef Py_ssize_t stop = btree.bisect(order_of(value), &high.score, NULL, not high.is_open).rank
+    return Ranks(first, max(stop - first, 0), 1)
+
+
+cdef Py_ssize_t rank_of_text(SortedSet value, Slice text, bint after) except -1:
+    """Skip the members that are less than the text, and with `after` also an equal one."""
+    cdef Item last
+    if not order_of(value).size:
+        return 0
+    btree.read_at(order_of(value), order_of(value).size - 1, &last)
+    cdef Py_ssize_t order = memcmp(last.text.data, text.data, min(last.text.size, text.size))
+    if (order or last.text.size - text.size) < after:  # as in Redis, even if the scores differ
+        return order_of(value).size
+    return btree.bisect(order_of(value), NULL, &text, after).rank
+
+
+cdef Ranks _checked(SortedSet value, ranks) except *:
+    """Convert a `range`."""
+    cdef Ranks result = Ranks(0, len(ranks), 1)
+    if result.count:
+        result.first, result.step = ranks.start, ranks.step
+        if result.step not in (1, -1):
+            raise ValueError("ranks must be contiguous")
+        if not (0 <= result.first < order_of(value).size and result.count <= order_of(value).size):
+            raise IndexError("rank out of range")
+        if not 0 <= btree.lowest(result) <= order_of(value).size - result.count:
+            raise IndexError("rank out of range")
+    return result
+
+
+cdef int drop(SortedSet value, Ranks ranks) except -1:
+    """After a MemoryError, the set is valid but may still hold some of the members."""
+    cdef Py_ssize_t position, first = btree.lowest(ranks), rank = first, stop = first + ranks.count
+    cdef Item item
+    if not _index_of(value).size:
+        return btree.remove(order_of(value), first, stop)
+    if ranks.count > order_of(value).size // 2:
+        return _drop_most(value, first, stop)
+    try:
+        while rank < stop:
+            btree.unshare(order_of(value), rank)
+            btree.read_at(order_of(value), rank, &item)
+            position = _position(_index_of(value), _hash(item.text), item.text)
+            btree.remove(_index_of(value), position, position + 1)
+            rank += 1
+            btree.pace(rank - first)
+    finally:
+        btree.remove(order_of(value), first, rank)
+    return 0
+
+
+cdef int _drop_most(SortedSet value, Py_ssize_t first, Py_ssize_t stop) except -1:
+    """Build a new index for the members that stay, which is less work than updating the old one."""
+    cdef SortedSet rest = _without_index(value)
+    btree.remove(order_of(rest), first, stop)
+    _build_index(rest)
+    value.storage, rest.storage = rest.storage, value.storage
+    return 0
+
+
+cdef inline Tree* _index_of(SortedSet value) noexcept:
+    return &value.storage.large.trees.index if has_trees(value) else &NO_INDEX
+
+
+cdef int _add_trees(SortedSet value) except -1:
+    """Make room for an index. This moves the order, so its cursors become invalid."""
+    cdef Trees* trees = <Trees*>_allocated(sizeof(Trees))
+    trees[0] = Trees(value.storage.small, NO_INDEX)
+    value.storage.large = Large(trees, LARGE_MARK)
+
+
+cdef SortedSet _without_index(SortedSet value):
+    """A copy that still needs `_build_index`."""
+    cdef SortedSet result = SortedSet.__new__(SortedSet)
+    result.storage.small = btree.copy(order_of(value))
+    return result
+
+
 cdef inline double _hash(Slice member) noexcept:
     return hash_of(member) >> (64 - HASH_BITS)
 
@@ -356,7 +390,7 @@ cdef inline Py_ssize_t _position(const Tree* tree, double key, Slice member) noe
 
 cdef Py_ssize_t _rank_of_bytes(SortedSet value, member, bint after) except -1:
     text = as_bytes(member)
-    return value.rank_of_text(slice_of(text), after)
+    return rank_of_text(value, slice_of(text), after)
 
 
 cdef object _as_range(Ranks ranks):
@@ -364,12 +398,12 @@ cdef object _as_range(Ranks ranks):
 
 
 cdef object _iterate(SortedSet value, Part part):
-    return btree.iterate(&value.ordered, Ranks(0, value.ordered.size, 1), part)
+    return btree.iterate(order_of(value), Ranks(0, order_of(value).size, 1), part)
 
 
 cdef bytes _member_at(SortedSet value, Py_ssize_t rank):
     cdef Item item
-    btree.read_at(&value.ordered, rank, &item)
+    btree.read_at(order_of(value), rank, &item)
     return text_of(&item)
 
 
@@ -395,7 +429,7 @@ cdef bint _fill_from_objects(SortedSet value, tuple members, scores) except -1:
                 return False
             texts[at], numbers[at] = slice_of(<bytes>members[at]), scores[at]
             btree.pace(at)
-        return value.fill(texts, numbers, count)
+        return fill(value, texts, numbers, count)
     finally:
         PyMem_Free(texts)
 
@@ -428,12 +462,13 @@ cdef struct Hashed:
 
 cdef bint _build_index(SortedSet value) except -1:
     """Give a set without an index one, if it is large enough. Returns False instead if a member repeats."""
-    if value.ordered.size <= MAX_UNINDEXED_SIZE:
+    if order_of(value).size <= MAX_UNINDEXED_SIZE:
         return True
-    cdef SortedSet indexed = value.copied()
+    cdef SortedSet indexed = _without_index(value)
+    _add_trees(indexed)
     cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
-    cdef Cursor cursor = btree.cursor_at(&indexed.ordered, 0)
-    cdef Py_ssize_t at, ties = 0, count = indexed.ordered.size
+    cdef Cursor cursor = btree.cursor_at(order_of(indexed), 0)
+    cdef Py_ssize_t at, ties = 0, count = order_of(indexed).size
     cdef Hashed* members = <Hashed*>_allocated(2 * count * sizeof(Hashed))
     cdef Hashed* spare = members + count
     cdef Item item
@@ -450,15 +485,15 @@ cdef bint _build_index(SortedSet value) except -1:
             else:
                 _read_for_index(members[at], &item)
                 builder.append(&item)
-        indexed.index = builder.finish()
+        _index_of(indexed)[0] = builder.finish()
         for at in range(ties):
             _read_for_index(spare[at], &item)
             if text_of(&item) in indexed.scores:
                 return False
-            _insert_sorted(&indexed.index, &item)
+            _insert_sorted(_index_of(indexed), &item)
     finally:
         PyMem_Free(members)
-    value.index, indexed.index = indexed.index, value.index
+    value.storage, indexed.storage = indexed.storage, value.storage
     return True
 
 
@@ -493,94 +528,4 @@ cdef void* _allocated(size_t size) except NULL:
     return block
 
 
-@cython.final
-@cython.no_gc
-cdef class Scores:
-    """A view of a sorted set with the reading methods of a `Table`."""
-
-    cdef SortedSet owner
-
-    def __cinit__(self, SortedSet owner not None):
-        self.owner = owner
-
-    cpdef get(self, member, default=None):
-        cdef Lookup found
-        text = as_bytes(member)
-        self.owner.look_up(slice_of(text), &found)
-        return found.score if found.exists else default
-
-    def __getitem__(self, member):
-        score = self.get(member)
-        if score is None:
-            raise KeyError(member)
-        return score
-
-    def __contains__(self, member):
-        return self.get(member) is not None
-
-    def __len__(self):
-        return self.owner.ordered.size
-
-    def __iter__(self):
-        return _iterate(self.owner, TEXT)
-
-    def keys(self):
-        return self.copy().keys()
-
-    def values(self):
-        return _iterate(self.owner, KEY)
-
-    def items(self):
-        return _iterate(self.owner, TEXT_AND_KEY)
-
-    def copy(self):
-        return dict(self.items())
-
-    def scan(self, double cursor, Py_ssize_t count):
-        """The cursor is the next hash. Members with the same hash are returned together."""
-        if len(self) <= MAX_SCANNED_AT_ONCE:
-            return 0, list(self)
-        cdef SortedSet stable = self.owner.copied()
-        cdef Cursor position = btree.bisect(&stable.index, &cursor, NULL, False)
-        cdef Item item
-        members = []
-        while position.rank < stable.index.size:
-            btree.read(&position, 1, &item)
-            if len(members) >= count and item.key != cursor:
-                return <Py_ssize_t>item.key, members
-            members.append(text_of(&item))
-            cursor = item.key
-            btree.pace(len(members))
-        return 0, members
-
-    def random_key(self, rng):
-        return _member_at(self.owner, int(rng.random() * len(self)))
-
-    def random_picks(self, rng, count):
-        return self.random_keys(rng, count) if count >= 0 else self.random_draws(rng, -count)
-
-    def random_keys(self, rng, count):
-        """Shuffles the first ranks. `moved` has only those that are not at their own position."""
-        cdef Py_ssize_t at, other, size = len(self)
-        cdef dict moved = {}
-        cdef list ranks = []
-        if count >= size:
-            return list(self)
-        for at in range(count):
-            other = at + <Py_ssize_t>(<double>rng.random() * (size - at))
-            ranks.append(moved.get(other, other))
-            moved[other] = moved.get(at, at)
-            btree.pace(at)
-        return self._members_at(ranks)
-
-    def random_draws(self, rng, count):
-        if count > len(self):  # repeats then share one object
-            return rng.choices(list(self), k=count) if self else []
-        return self._members_at(rng.choices(range(len(self)), k=count))
-
-    cdef list _members_at(self, ranks):
-        members = []
-        for rank in ranks:
-            members.append(_member_at(self.owner, rank))
-            btree.pace(len(members))
-        return members
+include "sorted_set_scores.pxi"

@@ -16,7 +16,7 @@ from shoal.node.dataset.native.expiry_table cimport NO_TIME, ExpiryTable
 from shoal.node.dataset.native.key_cursor cimport KeyCursor
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, SHORT_BYTES, Entry, reference_of, value_of
 from shoal.node.dataset.native.lists cimport ListValue
-from shoal.node.dataset.native.sorted_sets cimport SortedSet
+from shoal.node.dataset.native.sorted_sets cimport SortedSet, order_of
 from shoal.node.dataset.native.stream_append cimport EntryId, split_id
 from shoal.node.dataset.native.string_batch cimport UNKNOWN, StringBatch, StringRecord
 from shoal.node.dataset.native.table_layout cimport PairVisitor, TableData, Text
@@ -170,7 +170,7 @@ cdef int _write_value(_Output out, value, int kind) except -1:
     elif kind == SET:
         _write_table(out, &(<SetValue>value).data, _write_member)
     elif kind == SORTED_SET:
-        _write_tree(out, &(<SortedSet>value).ordered, True)
+        _write_tree(out, order_of(<SortedSet>value), True)
     elif kind == LIST:
         _write_tree(out, &(<ListValue>value).elements, False)
     elif kind == STREAM:
@@ -303,9 +303,9 @@ def encode_scored(encoder, SortedSet value not None, /):
     """Yield each member with its score, the highest first."""
     cdef _Output out = _output_for((encoder, False, False))
     value = value.copied()  # so that no change can invalidate the cursor
-    cdef Cursor cursor = btree.cursor_at(&value.ordered, value.ordered.size - 1)
+    cdef Cursor cursor = btree.cursor_at(order_of(value), order_of(value).size - 1)
     cdef Item item
-    for _ in range(value.ordered.size):
+    for _ in range(order_of(value).size):
         btree.read(&cursor, -1, &item)
         out.buffer.size = 0
         if item.text.size < SHORT_BYTES:

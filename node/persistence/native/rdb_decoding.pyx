@@ -9,7 +9,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
-from shoal.node.dataset.native cimport listpack_loops, table
+from shoal.node.dataset.native cimport listpack_loops, sorted_sets, table
 from shoal.node.dataset.native.btree_builder cimport TreeBuilder
 from shoal.node.dataset.native.btree_items cimport MAX_INLINE_BYTES, Item, set_text
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, SHORT_BYTES
@@ -287,7 +287,7 @@ cdef object _table(TableMapping value, Elements elements):
 cdef object _sorted_set(Elements elements):
     cdef SortedSet value = SortedSet.__new__(SortedSet)
     cdef double* scores = <double*>elements.scores.data
-    return value if value.fill(<Slice*>elements.texts.data, scores, elements.count) else None
+    return value if sorted_sets.fill(value, <Slice*>elements.texts.data, scores, elements.count) else None
 
 
 def read_elements(source, list items not None, limit, bint has_scores):
