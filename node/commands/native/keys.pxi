@@ -1,8 +1,10 @@
-"""DEL, EXISTS, TYPE, RENAME, COPY, MEMORY USAGE, OBJECT ENCODING, EXPIRE, TTL and their variants."""
+"""DEL, EXISTS, TYPE, RENAME, COPY, DUMP, MEMORY USAGE, OBJECT ENCODING, EXPIRE, TTL and their variants."""
 
 from libc.stdint cimport INT64_MAX, uint64_t
 
-from shoal.node.commands.native.call cimport DECLINED, DONE, FAILED, MAX_ELEMENTS, Outcome, handler
+from shoal.node.commands.native.call cimport (
+    DECLINED, DONE, FAILED, MAX_COPIED_BYTES, MAX_ELEMENTS, Outcome, handler
+)
 from shoal.node.dataset.native cimport table
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, counted_bytes, expiry_of, object_of, value_of
 from shoal.node.dataset.native.key_table cimport write_expiry
@@ -18,6 +20,7 @@ from shoal.node.dataset.types.lazy_freeing import counts_as_lazy
 from shoal.node.dataset.types.module_values import ModuleValue
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.value_type import VALUE_TYPES
+from shoal.node.persistence.native.rdb_batches import dump_small
 
 
 cdef bint may_change_all(NativeCall call, int step) except -1:
@@ -130,6 +133,16 @@ cdef Outcome object_encoding(NativeCall call) except FAILED:
 
 cdef int _note_longest(Text key, Text value, void* longest) except -1:
     (<Py_ssize_t*>longest)[0] = max((<Py_ssize_t*>longest)[0], key.slice.size, value.slice.size)
+
+
+cdef Outcome dump(NativeCall call) except FAILED:
+    if not call.look_up(1) or not 0 < counted_bytes(call.place.entry) <= MAX_COPIED_BYTES:
+        return DECLINED
+    if (payload := dump_small(value_of(call.place.entry))) is None:
+        return DECLINED
+    write_bulk(&call.reply, slice_of(payload))
+    call.count_read()
+    return DONE
 
 
 cdef object _find_source(NativeCall call):
@@ -315,6 +328,7 @@ HANDLERS |= {
     "TYPE": handler(type_),
     "MEMORY|USAGE": handler(memory_usage),
     "OBJECT|ENCODING": handler(object_encoding),
+    "DUMP": handler(dump),
     "COPY": handler(copy),
     "RENAME": handler(rename),
     "PERSIST": handler(persist),

@@ -30,12 +30,13 @@ from shoal.node.dataset.structures.listpack import padded
 from shoal.node.dataset.types.stream_ids import ID_BYTES
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.persistence import lzf, rdb_format, rdb_primitives
+from shoal.node.persistence.crc64 import crc64
 
 cdef int LIST = rdb_format.LIST, SET = rdb_format.SET, SORTED_SET = rdb_format.SORTED_SET
 cdef int HASH = rdb_format.HASH, EXPIRING_HASH = rdb_format.EXPIRING_HASH, STREAM = rdb_format.STREAM_2
 cdef int VALKEY_EXPIRING_HASH = rdb_format.VALKEY_EXPIRING_HASH - rdb_format.VALKEY_OFFSET
 cdef int STRING = rdb_format.STRING, EXPIRY_MS = rdb_format.EXPIRY_MS
-cdef int IDLE = rdb_format.IDLE, FREQUENCY = rdb_format.FREQUENCY
+cdef int IDLE = rdb_format.IDLE, FREQUENCY = rdb_format.FREQUENCY, RDB_VERSION = rdb_format.RDB_VERSION
 cdef int MIN_COMPRESSED_BYTES = lzf.MIN_COMPRESSED_BYTES
 cdef int MIN_SAVED_BYTES = rdb_primitives.MIN_SAVED_BYTES
 cdef object _encode_string = rdb_primitives.encode_string
@@ -146,6 +147,20 @@ def encode_small(value, dialect, /):
     return to_bytes(Slice(&type_byte, 1)), to_bytes(contents(&out.buffer))
 
 
+def dump_small(value, /):
+    """`dump_payload.dump` for a small value that all servers read in the same form. Otherwise None."""
+    cdef _Output out = _Output.__new__(_Output)
+    cdef int kind = _kind_of(out, value)
+    if kind not in (STRING, HASH, SET, SORTED_SET, LIST):
+        return None
+    _write_byte(&out.buffer, kind)
+    _write_value(out, value, kind)
+    _write_byte(&out.buffer, RDB_VERSION)
+    _write_byte(&out.buffer, RDB_VERSION >> 8)
+    _write_64_bits(&out.buffer, crc64(to_bytes(contents(&out.buffer))))
+    return to_bytes(contents(&out.buffer))
+
+
 cdef int _kind_of(_Output out, value) except -1:
     if type(value) is ExpiringHash and expiry_table.size(&(<HashValue>value).times):
         return VALKEY_EXPIRING_HASH if out.for_valkey else EXPIRING_HASH
@@ -254,12 +269,19 @@ cdef int _write_stream(_Output out, stream) except -1:
 
 cdef int _write_string(_Output out, Slice text) except -1:
     cdef Py_ssize_t size = -1
+    cdef char* space
     if out.compresses and text.size >= MIN_COMPRESSED_BYTES:
         size = compress_into(text, reserve(&out.compressed, text.size), text.size - MIN_SAVED_BYTES)
     if size >= 0:
         _write_byte(&out.buffer, COMPRESSED)
         _write_length(&out.buffer, size)
         out.saved_bytes += text.size - size
+    elif text.size < ONE_BYTE_LENGTHS:  # most elements
+        space = reserve(&out.buffer, 1 + text.size)
+        out.buffer.size += 1 + text.size
+        space[0] = text.size
+        memcpy(space + 1, text.data, text.size)
+        return 0
     _write_length(&out.buffer, text.size)
     append(&out.buffer, text if size < 0 else Slice(out.compressed.data, size))
 
