@@ -134,16 +134,18 @@ cdef Outcome geoadd(NativeCall call) except FAILED:
     for position in range(first, call.argc, 3):
         if not _parse_point(call.argv + position, &point):
             return DECLINED
-    write_array(&call.propagated, first + words // 3 * 2)
-    write_bulk(&call.propagated, literal(b"ZADD"))
-    for position in range(1, first):
-        write_bulk(&call.propagated, call.argv[position])
+    if call.is_propagating:
+        write_array(&call.propagated, first + words // 3 * 2)
+        write_bulk(&call.propagated, literal(b"ZADD"))
+        for position in range(1, first):
+            write_bulk(&call.propagated, call.argv[position])
     call.touch()
     for position in range(first, call.argc, 3):
         _parse_point(call.argv + position, &point)
         score = cell_at(point.longitude, point.latitude, STEP_MAX, LATITUDE_LIMIT)
-        write_bulk_integer(&call.propagated, score)
-        write_bulk(&call.propagated, call.argv[position + 2])
+        if call.is_propagating:
+            write_bulk_integer(&call.propagated, score)
+            write_bulk(&call.propagated, call.argv[position + 2])
         sorted_sets.look_up(value, call.argv[position + 2], &member)
         if is_allowed(options, &member, score) and is_change(&member, score):
             sorted_sets.store(value, &member, score)

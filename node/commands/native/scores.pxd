@@ -1,7 +1,9 @@
 # Parses the common spellings of scores. `algorithms/numbers.py` handles the others.
 
 from cpython.conversion cimport PyOS_string_to_double
+from libc.float cimport LDBL_MANT_DIG
 from libc.math cimport INFINITY
+from libc.stdint cimport uint64_t
 from libc.string cimport memcpy
 
 from shoal.node.dataset.native.sorted_sets cimport ScoreBound
@@ -10,6 +12,7 @@ from shoal.node.resp.native.buffer cimport Slice, is_keyword
 cdef enum:
     MAX_SCORE_BYTES = 40
     MAX_EXACT_POWER = 22  # of ten
+    MAX_DIGITS = 19  # that always fit in 64 bits
 
 
 cdef inline bint parse_score(Slice text, double* score) except -1:
@@ -32,9 +35,9 @@ cdef inline bint parse_bound(Slice text, ScoreBound* bound) except -1:
 
 cdef inline bint _parse_decimal(Slice text, double* number) except -1:
     cdef char[MAX_SCORE_BYTES] terminated
-    cdef double digits = 0, scale = 1
+    cdef uint64_t digits = 0
     cdef bint has_point = False
-    cdef int _, index = 0, power = 0, exponent = 0
+    cdef int index = 0, power = 0, exponent = 0
     if text.size >= MAX_SCORE_BYTES:
         return False
     while index < text.size and text.data[index] not in b"eE":
@@ -49,16 +52,34 @@ cdef inline bint _parse_decimal(Slice text, double* number) except -1:
     cdef Slice rest = Slice(text.data + index, text.size - index)
     if index == has_point or (rest.size and not _parse_exponent(rest, &exponent)):
         return False
-    power += exponent
-    if digits < 1LL << 53 and abs(power) <= MAX_EXACT_POWER:  # both are exact, so only the result is rounded
-        for _ in range(abs(power)):
-            scale *= 10
-        number[0] = digits / scale if power < 0 else digits * scale
-    else:
+    if index - has_point > MAX_DIGITS or not _scale(digits, power + exponent, number):
         memcpy(terminated, text.data, text.size)
         terminated[text.size] = 0
         number[0] = PyOS_string_to_double(terminated, NULL, NULL)
     return True
+
+
+cdef inline bint _scale(uint64_t digits, int power, double* number) noexcept:
+    """Multiply by a power of ten. Returns False unless the result is the nearest double.
+
+    Both factors are exact, so only the result is rounded. A printed double often has 17 digits, which need
+    the x87's long double. Rounding that again is wrong only if it lies halfway between two doubles.
+    """
+    cdef double scale = 1
+    cdef int _
+    if abs(power) > MAX_EXACT_POWER:
+        return False
+    for _ in range(abs(power)):
+        scale *= 10
+    if not digits >> 53:
+        number[0] = <double>digits / scale if power < 0 else <double>digits * scale
+        return True
+    if LDBL_MANT_DIG != 64:
+        return False
+    cdef long double wide = <long double>digits / scale if power < 0 else <long double>digits * scale
+    number[0] = <double>wide
+    cdef long double opposite = wide + (wide - number[0])
+    return wide == number[0] or <double>opposite != opposite
 
 
 cdef inline bint _parse_exponent(Slice text, int* exponent) noexcept:
