@@ -15,9 +15,9 @@ def unite(
 ) -> None:
     """Add the pairs of member and score to `totals`."""
     for member, score in pairs:
-        weighted = _number(score * weight)
+        weighted = number_or_zero(score * weight)
         total = totals.get(member)
-        totals[member] = weighted if total is None else _combined(total, weighted, aggregate)
+        totals[member] = weighted if total is None else combined(total, weighted, aggregate)
 
 
 def intersect(
@@ -28,16 +28,16 @@ def intersect(
     for member, score in pairs:
         total = totals.get(member)
         if total is not None:
-            common[member] = _combined(total, score * weight, aggregate)
+            common[member] = combined(total, score * weight, aggregate)
     return common
 
 
-def _combined(total: float, score: float, aggregate: int) -> float:
+def combined(total: float, score: float, aggregate: int) -> float:
     if aggregate == SUM:
-        return _number(total + score)
+        return number_or_zero(total + score)
     is_better = score < total if aggregate == MIN else score > total
     return score if is_better else total
 
 
-def _number(score: float) -> float:
+def number_or_zero(score: float) -> float:
     return 0.0 if math.isnan(score) else score

@@ -13,5 +13,5 @@ cpdef unite(dict totals, pairs, double weight, int aggregate)
 @cython.locals(score=double, common=dict)
 cpdef dict intersect(dict totals, pairs, double weight, int aggregate)
 
-cdef double _combined(double total, double score, int aggregate) noexcept
-cdef double _number(double score) noexcept
+cdef double combined(double total, double score, int aggregate) noexcept
+cdef double number_or_zero(double score) noexcept

@@ -10,5 +10,11 @@ cdef struct Row:
 @cython.final
 cdef class Rows:
     cdef Row* rows
-    cdef Py_ssize_t size
+    cdef Py_ssize_t size, _capacity
     cdef list _members  # keeps them alive
+
+    cdef int append(self, bytes member, double score) except -1
+    cdef int sort(self) except -1
+
+
+cdef Rows sorted_rows(scores)

@@ -1,7 +1,7 @@
 """Puts members into the order of a sorted set, without a tuple or a search for each."""
 
 cimport cython
-from cpython.mem cimport PyMem_Free, PyMem_Malloc
+from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from libc.string cimport memcmp, memcpy
 
 from shoal.node.dataset.native.btree cimport pace
@@ -11,24 +11,42 @@ from shoal.node.resp.native.buffer cimport Slice, slice_of
 
 @cython.final
 cdef class Rows:
-    def __cinit__(self, scores):
-        cdef Py_ssize_t size = len(scores.values())
+    def __cinit__(self):
         self._members = []
-        self.rows = <Row*>PyMem_Malloc((size + size // 2) * sizeof(Row))  # a merge uses the rest
-        if self.rows is NULL:
-            raise MemoryError
-        for member, score in scores.items():
-            if self.size == size:
-                raise ValueError("a mapping has more items than its length")
-            text = as_bytes(member)
-            self._members.append(text)
-            self.rows[self.size] = Row(score, <PyObject*>text)
-            self.size += 1
-            pace(self.size)
-        _sort(self.rows, self.size, self.rows + self.size)
 
     def __dealloc__(self):
         PyMem_Free(self.rows)
+
+    cdef int append(self, bytes member, double score) except -1:
+        if self.size == self._capacity:
+            _reserve(self, self.size + self.size // 2 + 32)
+        self._members.append(member)
+        self.rows[self.size] = Row(score, <PyObject*>member)
+        self.size += 1
+        return 0
+
+    cdef int sort(self) except -1:
+        _reserve(self, self.size + self.size // 2 + 1)  # a merge uses the rest
+        return _sort(self.rows, self.size, self.rows + self.size)
+
+
+cdef Rows sorted_rows(scores):
+    cdef Rows rows = Rows.__new__(Rows)
+    for member, score in scores.items():
+        rows.append(as_bytes(member), score)
+        pace(rows.size)
+    rows.sort()
+    return rows
+
+
+cdef int _reserve(Rows rows, Py_ssize_t capacity) except -1:
+    if capacity <= rows._capacity:
+        return 0
+    cdef Row* moved = <Row*>PyMem_Realloc(rows.rows, capacity * sizeof(Row))
+    if moved is NULL:
+        raise MemoryError
+    rows.rows, rows._capacity = moved, capacity
+    return 0
 
 
 cdef int _sort(Row* rows, Py_ssize_t size, Row* spare) except -1:

@@ -1,6 +1,7 @@
 cimport cython
 
 from shoal.node.dataset.native.btree cimport Ranks, Tree
+from shoal.node.dataset.native.sorted_rows cimport Rows
 from shoal.node.resp.native.buffer cimport Slice
 
 
@@ -44,6 +45,7 @@ cdef class SortedSet:
 
 
 cdef SortedSet as_sorted_set(found)
+cdef SortedSet of_rows(Rows rows)
 cdef bint fill(SortedSet value, const Slice* members, const double* scores, Py_ssize_t count) except -1
 cdef int look_up(SortedSet value, Slice member, Lookup* found) except -1
 cdef Py_ssize_t rank_of(SortedSet value, const Lookup* found) noexcept

@@ -18,7 +18,7 @@ from shoal.node.dataset.native.btree_builder cimport TreeBuilder
 from shoal.node.dataset.native.btree_items cimport Item, as_bytes, set_text, text_of, unpack
 from shoal.node.dataset.native.btree_nodes cimport Node, packed_at
 from shoal.node.dataset.native.hash_index cimport hash_of
-from shoal.node.dataset.native.sorted_rows cimport Row, Rows
+from shoal.node.dataset.native.sorted_rows cimport Row, sorted_rows
 from shoal.node.resp.native.buffer cimport equals, slice_of
 
 from shoal.node.dataset.structures.invariants import ensure
@@ -42,19 +42,7 @@ cdef class SortedSet:
 
     @staticmethod
     def of(scores):
-        cdef SortedSet result = SortedSet.__new__(SortedSet)
-        cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
-        cdef Rows rows = Rows(scores)
-        cdef Item item
-        cdef Row row
-        for row in rows.rows[:rows.size]:
-            _require_number(row.score)
-            item.key, item.value = row.score, 0
-            set_text(&item, slice_of(<bytes>row.member), <bytes>row.member, MAX_COPIED_MEMBER_BYTES)
-            builder.append(&item)
-        order_of(result)[0] = builder.finish()
-        _build_index(result)
-        return result
+        return of_rows(sorted_rows(scores))
 
     @staticmethod
     def restored(members, scores):
@@ -71,7 +59,7 @@ cdef class SortedSet:
 
     @staticmethod
     def in_order(scores):
-        cdef Rows rows = Rows(scores)
+        cdef Rows rows = sorted_rows(scores)
         cdef list members = [], numbers = []
         cdef Row row
         for row in rows.rows[:rows.size]:
@@ -218,6 +206,22 @@ cdef SortedSet as_sorted_set(found):
     if found is None:
         return MISSING
     return <SortedSet>found if type(found) is SortedSet else None
+
+
+cdef SortedSet of_rows(Rows rows):
+    """The rows must be sorted, and their members distinct."""
+    cdef SortedSet result = SortedSet.__new__(SortedSet)
+    cdef TreeBuilder builder = TreeBuilder.__new__(TreeBuilder)
+    cdef Item item
+    cdef Row row
+    for row in rows.rows[:rows.size]:
+        _require_number(row.score)
+        item.key, item.value = row.score, 0
+        set_text(&item, slice_of(<bytes>row.member), <bytes>row.member, MAX_COPIED_MEMBER_BYTES)
+        builder.append(&item)
+    order_of(result)[0] = builder.finish()
+    _build_index(result)
+    return result
 
 
 cdef bint fill(SortedSet value, const Slice* members, const double* scores, Py_ssize_t count) except -1:

@@ -194,6 +194,8 @@ BY_TYPE = {
         ZADD {b}lex 0 $member 0 $member 0 $member; ZLEXCOUNT {b}lex $lex $lex; ZRANGEBYLEX {b}lex $lex $lex;
         ZREVRANGEBYLEX {b}lex $lex $lex LIMIT $index $index; ZRANGE {b}lex $lex $lex BYLEX $range-option;
         ZREMRANGEBYLEX {b}lex $lex $lex; ZRANGESTORE $zset $zset $index $index; ZSCAN $zset 0;
+        ZINTERSTORE $zset 2 $zset $zset; ZUNIONSTORE $zset $count $zset $zset AGGREGATE min; DUMP $zset;
+        ZINTERSTORE $zset 3 $zset $zset $zset weights $score $decimal 2 aggregate MAX;
         ZUNIONSTORE $zset 2 $zset $zset WEIGHTS $score $score; ZINTER 2 $zset $zset WITHSCORES"""),
     "stream": patterns_in("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;

@@ -78,6 +78,8 @@ def test_a_long_reply_stays_compiled(client, line):
     [
         "KEYS none:*",
         "SINTERCARD 2 set set",
+        "ZUNIONSTORE found 2 geo geo",
+        "ZINTERSTORE found 2 geo geo",
         "GEOSEARCH geo FROMLONLAT 10 50 BYRADIUS 9 km COUNT 1",
         "GEOSEARCHSTORE found geo FROMLONLAT 10 50 BYRADIUS 9 km",
     ],

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Iterator
+from decimal import Decimal
+from itertools import chain
 from random import Random
 
 import pytest
@@ -46,6 +48,9 @@ def test_scores_are_read_as_python_reads_them():
         digits = str(rng.randrange(1, 10 ** rng.randint(1, 20)))
         point, exponent = rng.randint(0, len(digits)), rng.choice(["", f"e{rng.randint(-40, 40)}"])
         texts.append(f"{rng.choice('+-')}{digits[:point]}.{digits[point:]}{exponent}")
+    for _ in range(500):  # next to the middle between two doubles, where rounding twice would go wrong
+        low = rng.uniform(1, 10) * 10 ** rng.randint(-3, 30)
+        texts.append(f"{Decimal(low) + Decimal(math.ulp(low)) / 2:.18e}")
     for start in range(0, len(texts), 100):
         pairs = " ".join(f"{text} {text}" for text in texts[start : start + 100])
         assert run(client, f"ZADD z {pairs}")[1] == []
@@ -59,3 +64,21 @@ def test_coordinates_are_written_as_python_formats_them():
     for score in [0, (1 << 52) - 1, *middle, *(rng.getrandbits(52) for _ in range(1000))]:
         client("ZADD", "g", score, "m")
         assert client("GEOPOS", "g", "m") == [[text.decode() for text in show_place(place_of(score))]]
+
+
+@pytest.mark.parametrize("name", ["ZUNION", "ZINTER"])
+def test_a_stored_combination_has_the_scores_that_python_returns(name):
+    rng, client = Random(1), World().client()
+    members = [*range(100), *(f"m{number:0{number}}" for number in range(100))]
+    for key, size in zip("abcd", (20, 150, 150, 190), strict=True):
+        scores = [rng.choice([rng.random(), rng.random(), 1, "inf", "-inf"]) for _ in range(size)]
+        client("ZADD", key, *chain(*zip(scores, rng.sample(members, size), strict=True)))
+    for _ in range(40):
+        keys = rng.choices("aabbccdde", k=rng.randint(1, 4))
+        weights, aggregate = (
+            rng.choices(["0", "1", "-0.3", "inf"], k=len(keys)),
+            rng.choice(["sum", "min", "max"]),
+        )
+        words = [str(len(keys)), *keys, "WEIGHTS", *weights, "AGGREGATE", aggregate]
+        assert run(client, f"{name}STORE result {' '.join(words)}")[1] == []
+        assert client("ZRANGE", "result", 0, -1, "WITHSCORES") == client(name, *words, "WITHSCORES")
