@@ -48,6 +48,11 @@ class Keyspace(KeyspaceState):
         self.skips: list[tuple[int, int]] = []
         """Each `steady_ms` at which a test has skipped time, with the milliseconds skipped so far."""
 
+    @property
+    def persistent_bytes(self) -> int:
+        """The memory of the keys without an expiry, which a volatile policy cannot evict."""
+        return sum(each.store.data_bytes - each.store.expiring_bytes for each in self.databases)
+
     def __len__(self) -> int:
         return sum(map(len, self.databases))
 

@@ -24,6 +24,8 @@ SHAPES = {
     "long elements": [("RPUSH", "key", f"{n:600}") for n in NUMBERS],
     "long members": [("ZADD", "key", n * 7919 % 2003, f"{n:100}") for n in NUMBERS],
     "long values": [("HSET", f"key:{n // 20}", n, f"{n:300}") for n in NUMBERS],
+    "tiny lists": [("RPUSH", f"{{a}}:{n}", n) for n in NUMBERS],
+    "tiny sorted sets": [("ZADD", f"{{a}}:{n}", 1, n) for n in NUMBERS],
     "a stream": [("XADD", "key", "*", "field", f"{n:50}") for n in NUMBERS],
     "streams": [("XADD", f"key:{n // 5}", "*", "field", f"value:{n}") for n in NUMBERS],
     "groups": [("XGROUP", "CREATE", "key", f"group:{n}", 0, "MKSTREAM") for n in NUMBERS],
@@ -131,6 +133,14 @@ def test_one_large_element_among_small_ones_counts() -> None:
                 name, name, *(word for each in elements for word in ((len(each), each) if pairs else (each,)))
             )
         assert 1_000_000 < client("MEMORY", "USAGE", name, "SAMPLES", 1) < 1_400_000
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
+def test_a_tiny_list_or_sorted_set_takes_no_more_than_a_set() -> None:
+    client = World().client()
+    for command in ("SADD", "s", 7), ("RPUSH", "l", 7), ("ZADD", "z", 1, 7):
+        client(*command)
+        assert client("MEMORY", "USAGE", command[1]) <= client("MEMORY", "USAGE", "s")
 
 
 def test_a_slot_knows_its_bytes() -> None:
