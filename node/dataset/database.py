@@ -162,14 +162,18 @@ class Database(StoredKeys):
 
     def evict(self, keys: list[bytes], wanted_bytes: int) -> int:
         """`drop` leading keys until they have freed this much. Returns how many."""
-        if not (self._reports_dropped_keys or self._may_index_any(keys)):
+        if not self._needs_dropped_keys:
             return self.store.remove_some(keys, wanted_bytes)
-        left_bytes = self.data_bytes - wanted_bytes
-        for done, key in enumerate(keys):
-            if self.data_bytes <= left_bytes:
-                return done
-            self.drop(key, "evicted")
-        return len(keys)
+        left_bytes, done = self.data_bytes - wanted_bytes, 0
+        singles = range(len(keys)) if self._reports_dropped_keys else self._indexed_positions(keys)
+        for stop in (*singles, len(keys)):
+            if done < stop:
+                done += self.store.remove_some(keys[done:stop], self.data_bytes - left_bytes)
+            if done == len(keys) or self.data_bytes <= left_bytes:
+                break
+            self.drop(keys[done], "evicted")
+            done += 1
+        return done
 
     @property
     def _needs_dropped_keys(self) -> bool:
@@ -181,15 +185,17 @@ class Database(StoredKeys):
         keyspace = self.keyspace
         return bool(self.watchers or keyspace.observers.of[Change.DROPPED] or keyspace.snapshots)
 
-    def _may_index_any(self, keys: list[bytes]) -> bool:
+    def _indexed_positions(self, keys: list[bytes]) -> list[int]:
+        """The positions of the keys that an index may have."""
         filters = self.indexes.filters
-        classes = set(map(type, map(self.store.get, keys))) if filters else ()
-        return any(each.has_class(cls) for each in filters for cls in classes)
+        classes = list(map(type, map(self.store.get, keys))) if filters else []
+        indexed = {cls for cls in set(classes) for each in filters if each.has_class(cls)}
+        return [position for position, cls in enumerate(classes) if cls in indexed] if indexed else []
 
     def drop_from_slot(self, slot: int, limit: int, event: str | None = None) -> list[bytes]:
         """`drop` and return up to `limit` keys of a slot, expired or not."""
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
-        if self._reports_dropped_keys or self._may_index_any(keys):
+        if self._reports_dropped_keys or self._indexed_positions(keys):
             for key in keys:
                 self.drop(key, event)
         elif not self.drop_whole_slot(slot, len(keys)):

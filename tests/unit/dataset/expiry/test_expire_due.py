@@ -37,7 +37,8 @@ def test_only_the_keys_of_an_index_are_removed_one_by_one(evicts: bool) -> None:
         watch_fields(database, key, value)
     with patch.object(database.indexes, "remove", wraps=database.indexes.remove) as remove:
         if evicts:
-            assert [database.evict(keys, 1 << 20) for keys in (b"1 2 5 6 7 9".split(), indexed)] == [6, 3]
+            assert [database.evict(keys.split(), 1) for keys in (b"1 2 3", b"3 2")] == [1, 1]
+            assert database.evict(b"2 4 5 6 7 8 9".split(), 1 << 20) == 7
         else:
             keyspace.now_ms = 9
             assert [database.expire_due(5) for _ in range(3)] == [5, 4, 0]
