@@ -13,12 +13,12 @@ from shoal.node.commands.native.score_updates cimport (
 )
 from shoal.node.commands.native.scores cimport parse_score
 from shoal.node.dataset.native cimport sorted_sets
-from shoal.node.dataset.native.btree cimport Cursor, Ranks, cursor_at, pace, read, read_at
+from shoal.node.dataset.native.btree cimport Cursor, bisect, pace, read, read_at
 from shoal.node.dataset.native.btree_items cimport Item, text_of
 from shoal.node.dataset.native.geo_loops cimport (
     Shape, cell_at, distance, latitude_of, longitude_of, standard_text
 )
-from shoal.node.dataset.native.sorted_sets cimport Lookup, ScoreBound, SortedSet, as_sorted_set, order_of
+from shoal.node.dataset.native.sorted_sets cimport Lookup, SortedSet, as_sorted_set, order_of
 from shoal.node.resp.native.buffer cimport (
     Buffer, Slice, append, format_integer, is_keyword, literal, parse_integer, release, slice_of
 )
@@ -340,15 +340,16 @@ cdef int _collect(SortedSet value, const Search* search, Buffer* matches) except
     cdef Py_ssize_t rank
     cdef Match match = Match(0, 0, 0, 0)
     cdef Cursor cursor
-    cdef Ranks ranks
+    cdef double first, stop
     cdef Point point
     cdef Item item
     for first, stop in shape.score_ranges():
-        ranks = sorted_sets.ranks_within(value, ScoreBound(first, False), ScoreBound(stop, True))
-        cursor = cursor_at(order_of(value), ranks.first)
-        for rank in range(ranks.first, ranks.first + ranks.count):
+        cursor = bisect(order_of(value), &first, NULL, False)
+        for rank in range(cursor.rank, order_of(value).size):
             pace(rank)
             read(&cursor, 1, &item)
+            if item.key >= stop:
+                break
             point = _point_of(item.key)
             match.meters = shape.distance_inside(point.longitude, point.latitude)
             if match.meters >= 0:

@@ -5,7 +5,7 @@
 
 from cpython.object cimport PyObject
 from libc.math cimport fabs, signbit
-from libc.stdint cimport int8_t, int64_t, uint8_t
+from libc.stdint cimport int8_t, int32_t, int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 
 from shoal.node.resp.native.buffer cimport (
@@ -165,8 +165,14 @@ cdef inline int _pack_integer(uint8_t* space, int64_t number) noexcept:
 
 
 cdef inline int64_t _unpack_integer(const uint8_t* data, int size) noexcept:
+    if size >= 4:  # hashes, times and geohashes; the two words may overlap
+        return <int32_t>_word_at(data + size - 4) * (1LL << 8 * (size - 4)) | <int64_t>_word_at(data)
     cdef int64_t number = <int8_t>data[size - 1]
     cdef int index
     for index in range(size - 2, -1, -1):
         number = number * 256 + data[index]
     return number
+
+
+cdef inline uint32_t _word_at(const uint8_t* data) noexcept:
+    return data[0] | <uint32_t>data[1] << 8 | <uint32_t>data[2] << 16 | <uint32_t>data[3] << 24
