@@ -25,6 +25,8 @@ ROOT = Path(__file__).resolve().parents[3]
 CATCHING = "pcall(redis.call, unpack(ARGV)) return 'went on'"
 WRITE = ("LINSERT", "list", "BEFORE", "a", "b")
 """It has no compiled handler, so BREAK reaches it in both implementations."""
+READ = ("DUMP", "missing")
+"""Its compiled handler leaves a missing key to Python."""
 REWRITTEN = ("HEXPIRE", "hash", 0, "FIELDS", 1, "field")
 """It is propagated as a deletion, which Python records in both implementations."""
 
@@ -95,7 +97,7 @@ def assert_exits(node: Node, reason: str) -> None:
         (("linsert", "bug"), [("MULTI",), ("DEL", "hash"), WRITE, ("EXEC",)], "in LINSERT"),
         (("linsert", "memory"), [("EVAL", CATCHING, 0, *WRITE)], "Out of memory in LINSERT"),
         (("recording", "memory"), [("EVAL", CATCHING, 0, *REWRITTEN)], "Out of memory in HEXPIRE"),
-        (("dump", "memory"), [("DUMP", "list")], "Out of memory in DUMP"),
+        (("dump", "memory"), [READ], "Out of memory in DUMP"),
         (("dump", "bug"), [("HALF", "hash", "memory")], "Out of memory in a plug-in"),
         (("dump", "bug"), [("HALFFLUSH", "hash")], "flushed or swapped"),
     ],
@@ -135,7 +137,7 @@ def test_a_failure_outside_a_command_stops_the_node(tmp_path, part, reason):
 def test_an_exception_in_a_built_in_read_is_only_an_error(tmp_path):
     with running_node(tmp_path, *DIRECTIVES) as node:
         node.ask("BREAK", "dump", "bug")
-        assert "internal error in 'dump'" in str(run(node, [("DUMP", "list")]))
+        assert "internal error in 'dump'" in str(run(node, [READ]))
         assert node.ask("PING") == "PONG"
 
 
