@@ -6,19 +6,22 @@ server's main thread during one PING, so a busy machine changes it little. The d
 
 from __future__ import annotations
 
+import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from select import select
 from typing import NamedTuple
 
+import hiredis
 import psutil
 
 from tests.bench.load import TIMEOUT_SECONDS, Case, cpu_seconds, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import NO_SYNC_DELAY, PROGRAMS, Server, connected, info, send_all, started
+from tests.bench.servers import NO_SYNC_DELAY, PROGRAMS, Server, connected, info, read_reply, started
 from tests.processes.nodes import ask
 
 FILLS = {
@@ -76,19 +79,29 @@ def measure(server: Server, work: Callable[[], None]) -> Figures:
     def totals() -> tuple[float, float, float]:
         return time.monotonic(), cpu_seconds(server.pid), psutil.Process(server.pid).memory_info().rss / 1e6
 
-    def main_thread_ms() -> float:
-        return int(Path(f"/proc/{server.pid}/schedstat").read_text().split()[0]) / 1e6
-
     before, wait_ms = totals(), 0.0
     with ThreadPoolExecutor(1) as pool, connected(server.port) as connection:
         job = pool.submit(work)
         while not job.done():
-            began_ms = main_thread_ms()
-            send_all(connection, [(b"PING",)])
-            wait_ms = max(wait_ms, main_thread_ms() - began_ms)
+            wait_ms = max(wait_ms, ping_ms(server, connection))
             time.sleep(0.002)
         job.result()
     return Figures(*(now - then for now, then in zip(totals(), before, strict=True)), wait_ms)
+
+
+def ping_ms(server: Server, connection: socket.socket) -> float:
+    """Counts only while the reply is seen to be missing. A busy server works on while this process sleeps."""
+
+    def main_thread_ms() -> float:
+        return int(Path(f"/proc/{server.pid}/schedstat").read_text().split()[0]) / 1e6
+
+    connection.sendall(hiredis.pack_command(("PING",)))
+    began_ms = waiting_ms = now_ms = main_thread_ms()
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not select([connection], [], [], 0.0005)[0] and time.monotonic() < deadline:
+        waiting_ms, now_ms = now_ms, main_thread_ms()
+    read_reply(connection, hiredis.Reader())
+    return waiting_ms - began_ms
 
 
 def events(server: Server, command: tuple[str, ...], count: int) -> Iterator[tuple[str, Callable[[], None]]]:
