@@ -13,6 +13,8 @@ from shoal.node.dataset.native.sorted_sets cimport Lookup, SortedSet, as_sorted_
 from shoal.node.resp.native.buffer cimport is_keyword, parse_integer, slice_of
 from shoal.node.resp.native.writer cimport write_integer
 
+from shoal.node.dataset.structures.long_calls import let_threads_run
+
 cdef enum:
     FIRST_SOURCE_AT = 3
     MAX_SOURCES = 64
@@ -137,6 +139,7 @@ cdef Outcome _store_rows(NativeCall call, const Combination* request, Rows rows,
             if rows.size <= call.session.encoding_limits.zset_max_listpack_entries:
                 return DECLINED
             break
+    let_threads_run()  # a transaction may have thousands of commands that are too small for `pace`
     rows.sort()
     cdef SortedSet result = sorted_sets.of_rows(rows)
     for index in range(request.count):
