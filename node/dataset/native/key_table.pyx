@@ -37,13 +37,15 @@ from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
 from shoal.node.dataset.native.lists import ListValue
 from shoal.node.dataset.native.sorted_sets import SortedSet
-from shoal.node.dataset.native.table_values import HashValue, SetValue
+from shoal.node.dataset.native.table_values import ExpiringHash, HashValue, SetValue
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.sizes import value_bytes as count_value
 
 cdef Py_ssize_t SLOT_BYTES = allocated(sizeof(Slot)) + 16  # even one key has an index of several cells
 cdef Py_ssize_t GROUP_BYTES = sizeof(Group)
 cdef frozenset CONTAINERS = frozenset({HashValue, ListValue, SetValue, SortedSet})  # counted without Python
+cdef type LISTED_CLASS = ExpiringHash
+cdef Py_ssize_t LISTED_BYTES = 32
 
 
 cdef Entry* write_string(KeyTable* table, const Place* place, Slice text, int64_t expiry_ms) except NULL:
@@ -65,6 +67,7 @@ cdef Entry* write_value(KeyTable* table, const Place* place, value, int64_t expi
         reference.value_bytes = string_bytes(reference.value)
     else:
         reference.value_bytes = value.memory_bytes() if type(value) in CONTAINERS else count_value(value)
+        reference.value_bytes += _listed_bytes(reference.value, place.key.size)
     return _write(table, place, Slice(<char*>&reference, sizeof(reference)), True, expiry_ms)
 
 
@@ -76,9 +79,15 @@ cdef int write_expiry(KeyTable* table, const Place* place, int64_t expiry_ms) ex
 cdef void recount(KeyTable* table, const Place* place, Py_ssize_t value_bytes) noexcept:
     """Record the size of an existing key's object, which has changed in place."""
     cdef Reference reference = Reference(object_of(place.entry), value_bytes)
+    reference.value_bytes += _listed_bytes(reference.value, place.entry.key_size)
     cdef Py_ssize_t before = counted_bytes(place.entry)
     memcpy(<char*>payload_of(place.entry).data, &reference, sizeof(reference))
-    count_bytes(table, place.slot, counted_bytes(place.entry) - before)
+    count_entry(table, place.slot, place.entry, counted_bytes(place.entry) - before)
+
+
+cdef inline Py_ssize_t _listed_bytes(PyObject* value, Py_ssize_t key_size) noexcept:
+    """What a key takes in `ExpiringHashes`, which has a copy of it."""
+    return LISTED_BYTES + key_size if type(<object>value) is LISTED_CLASS else 0
 
 
 cdef int remove(KeyTable* table, const Place* place) except -1:
@@ -89,7 +98,7 @@ cdef int remove(KeyTable* table, const Place* place) except -1:
     _stop_timer(table, place.slot, place.entry)
     hash_index.remove(&place.slot.entries, place.key_hash, place.cell)
     _count_keys(table, place.slot, -1)
-    count_bytes(table, place.slot, -counted_bytes(place.entry))
+    count_entry(table, place.slot, place.entry, -counted_bytes(place.entry))
     _close_if_empty(table, place.slot)
     free_entry(place.entry)
 
@@ -98,6 +107,7 @@ cdef void remove_slot(KeyTable* table, Slot* slot) noexcept:
     """Delete all keys of a slot. A snapshot that still needs them keeps them, as after a flush."""
     if slot.is_scheduled:
         timer_heap.remove(&table.schedule, &slot.earliest, _slot_precedes)
+    table.expiring_bytes -= _expiring_bytes(slot)
     _count_expiries(table, slot, -<Py_ssize_t>slot.expiries.size)
     _count_keys(table, slot, -slot.entries.size)
     _close(table, slot)
@@ -139,8 +149,9 @@ cdef Entry* _write(
         _reschedule(table, place.slot)
     entry.payload_size, entry.has_object = payload.size, has_object
     memmove(<char*>payload_of(entry).data, payload.data, payload.size)
-    count_bytes(table, slot_at(table, place.slot_number), counted_bytes(entry) - old_bytes)
+    count_entry(table, slot_at(table, place.slot_number), entry, counted_bytes(entry) - old_bytes)
     if place.entry is not NULL and entry != place.entry:
+        table.expiring_bytes += (has_expiry - place.entry.has_expiry) * old_bytes
         free_block(place.entry, place.entry.is_in_c_heap)  # only now, because it may hold the payload
     Py_XINCREF(object_of(entry))
     Py_XDECREF(old_object)
@@ -196,6 +207,13 @@ cdef int pause_expiry(KeyTable* table, const uint32_t* paused) except -1:
                 if slot is not NULL:
                     timer_heap.reserve(&table.schedule)
                     _reschedule(table, slot)
+
+
+cdef Py_ssize_t _expiring_bytes(const Slot* slot) noexcept:
+    cdef Py_ssize_t position, total = 0
+    for position in range(slot.expiries.size):
+        total += counted_bytes(entry_of(timer_heap.timer_at(&slot.expiries, position)))
+    return total
 
 
 cdef inline bint _belongs_in_schedule(const KeyTable* table, const Slot* slot) noexcept:
@@ -337,7 +355,7 @@ cdef void prefetch(const KeyTable* table, const Slice* keys, const int* slots, i
 cdef int check(KeyTable* table) except -1:
     """Raise InvariantError if an invariant is broken."""
     cdef Py_ssize_t[GROUP_COUNT] sizes, expiry_counts
-    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0, data_bytes = 0
+    cdef Py_ssize_t size = 0, expiry_count = 0, scheduled = 0, data_bytes = 0, expiring_bytes = 0
     cdef Slot* slot = next_slot(table, 0)
     memset(sizes, 0, sizeof(sizes))
     memset(expiry_counts, 0, sizeof(expiry_counts))
@@ -348,12 +366,14 @@ cdef int check(KeyTable* table) except -1:
         expiry_counts[slot.number // GROUP_SLOTS] += slot.expiries.size
         size += slot.entries.size
         expiry_count += slot.expiries.size
+        expiring_bytes += _expiring_bytes(slot)
         scheduled += slot.is_scheduled
         slot = next_slot(table, slot.number + 1)
     ensure(size == table.size and not memcmp(sizes, table.group_sizes, sizeof(sizes)), "the keys are counted")
     ensure(expiry_count == table.expiry_count, "the keys with an expiry are counted")
     ensure(not memcmp(expiry_counts, table.group_expiry_counts, sizeof(sizes)), "and so are each group's")
     ensure(data_bytes == table.data_bytes, "the bytes of all slots are counted")
+    ensure(expiring_bytes == table.expiring_bytes, "and so are those of the keys with an expiry")
     ensure(scheduled == table.schedule.size, "the schedule holds the scheduled slots")
     timer_heap.check(&table.schedule, _slot_precedes)
 
