@@ -154,7 +154,10 @@ class ServerSession(Session):
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
 
     def has_room_for(self, size: int, kept: int = 0) -> bool:
-        if self.server.config.maxmemory_policy == "noeviction":
+        policy = self.server.config.maxmemory_policy
+        if policy.startswith("volatile"):
+            kept = max(kept, self.keyspace.persistent_bytes)
+        if policy == "noeviction":
             kept = self.keyspace.data_bytes
         else:  # nothing is evicted within a transaction or script, so its writes must not add up for ever
             kept = max(kept, self.keyspace.data_bytes - self.keyspace.max_data_bytes)

@@ -396,6 +396,17 @@ def test_a_small_payload_must_not_expand_beyond_the_limit(
     assert [client("RESTORE", "a", 0, payload, "REPLACE") for _ in range(2)] == ["OK", "OK"]
 
 
+def test_a_volatile_policy_has_room_only_in_place_of_keys_with_a_ttl(world: World, client: Client) -> None:
+    packed = b"\x00x" + b"\xe0\xff\x00" * 8000
+    payload = seal(b"\x00" + compressed_head(len(packed), 1 + 264 * 8000) + packed)
+    limit(world, "volatile-lru", 3_000_000)
+    assert client("RESTORE", "a", 0, payload) == client("SELECT", 1) == "OK"
+    assert client("RESTORE", "b", 0, payload).startswith("OOM")
+    world.client()("EXPIRE", "a", 1000)
+    assert client("RESTORE", "b", 0, payload) == client("SET", "c", "v") == "OK"
+    assert counted(world) <= world.server.config.maxmemory
+
+
 def test_small_payloads_must_not_add_up_in_a_transaction(world: World, client: Client) -> None:
     packed = b"\x00x" + b"\xe0\xff\x00" * 8000
     payload = seal(b"\x00" + compressed_head(len(packed), 1 + 264 * 8000) + packed)
