@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import NEWEST_SERVERS
 from tests.bench.workloads import measure
 from tests.bench.workloads_traffic import ALL_FEATURES
 
@@ -17,7 +16,7 @@ TARGET = 1.0
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=ALL_FEATURES)
+    parser = argument_parser(__doc__, cases=ALL_FEATURES)
     parser.add_argument("--rounds", type=int, default=5, help="after one that warms up")
     parser.add_argument("--steps", type=int, help="for each client in each round")
     options = parse_options(parser)

@@ -25,7 +25,6 @@ from tests.bench.servers import (
     CLUSTER_MODE,
     NO_SYNC_DELAY,
     RANDOM_KEY,
-    REFERENCE,
     VALUE,
     Server,
     all_started,
@@ -50,7 +49,7 @@ FIGURES = {
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=["shoal", REFERENCE])
+    parser = argument_parser(__doc__)
     add_load_options(parser, requests=30_000)
     options = parse_options(parser)
     with ExitStack() as stack:

@@ -65,7 +65,7 @@ def main() -> int:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.failover", description=__doc__)
     parser.add_argument("--runs", type=int, default=50, help="for each server and node timeout")
-    parser.add_argument("--servers", nargs="+", choices=PROGRAMS, default=["shoal", "redis88", "valkey9"])
+    parser.add_argument("--servers", nargs="+", choices=PROGRAMS, default=["shoal", "redis88"])
     parser.add_argument("--node-timeouts", nargs="+", type=int, default=[15_000, 1000], metavar="MS")
     parser.add_argument("--replicas", type=int, default=1, help="for each primary")
     parser.add_argument("--batch", type=int, help="how many clusters run at once")

@@ -23,7 +23,6 @@ from tests.bench.comparison import IN_FLIGHT, add_load_options, request_count
 from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import (
-    NEWEST_SERVERS,
     Server,
     all_started,
     connected,
@@ -105,7 +104,7 @@ CASES: dict[str, Callable[[Traffic], Iterator[Command]]] = {
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=CASES)
+    parser = argument_parser(__doc__, cases=CASES)
     add_load_options(parser, requests=4000)
     parser.set_defaults(rounds=3)
     parser.add_argument("--megabytes", type=int, nargs="+", default=[100, 1024], help="values of maxmemory")

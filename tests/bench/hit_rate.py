@@ -20,7 +20,6 @@ import hiredis
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import (
-    NEWEST_SERVERS,
     all_started,
     connected,
     fill_until_eviction,
@@ -38,7 +37,7 @@ KEYS_PER_READ = 100
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS)
+    parser = argument_parser(__doc__)
     parser.add_argument("--policies", nargs="+", choices=POLICIES, default=POLICIES)
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[30, 1024])
     parser.add_argument("--megabytes", type=int, default=16, help="maxmemory")

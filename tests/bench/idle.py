@@ -23,7 +23,7 @@ POLL_SECONDS = 0.5
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=["shoal", "valkey9"])
+    parser = argument_parser(__doc__)
     parser.add_argument("--nodes", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=20, help="how long the nodes are idle")
     options = parse_options(parser)
@@ -40,7 +40,7 @@ def main() -> int:
             before = used_seconds(nodes)
             time.sleep(options.seconds)
             idle[name] = (used_seconds(nodes) - before) / options.seconds * 100
-    table = Table(f"Each of {options.nodes} nodes", options.servers, reference="valkey9")
+    table = Table(f"Each of {options.nodes} nodes", options.servers)
     table.add("CPU ms until all know each other", joining)
     table.add_absolute("Percent of a core while idle", idle, at_most=MAX_IDLE_PERCENT)
     return exit_status(table)

@@ -11,7 +11,7 @@ import psutil
 
 from tests.bench.load import Case, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import RANDOM_KEY, REFERENCE, Server, all_started_with_modules, connected, send_all
+from tests.bench.servers import RANDOM_KEY, Server, all_started_with_modules, connected, send_all
 
 KEYS, ROUNDS = 1000, 3
 TARGET = 1.5
@@ -71,7 +71,7 @@ SHAPES: dict[str, tuple[int, Callable[[Random], object]]] = {
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=("cpu", "memory"))
+    parser = argument_parser(__doc__, cases=("cpu", "memory"))
     parser.add_argument("--requests", type=int, default=40_000)
     options = parse_options(parser)
     tables = []

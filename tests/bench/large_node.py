@@ -46,7 +46,7 @@ class Figures(NamedTuple):
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", "redis88"))
+    parser = argument_parser(__doc__)
     parser.add_argument("--strings", type=int, default=10_000_000, help="all other sizes follow from it")
     options = parse_options(parser)
     results: dict[str, dict[str, Figures]] = {}

@@ -75,7 +75,7 @@ PHASES = {"quiet": do_nothing, "BGSAVE": save, "sync": full_sync}
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", "redis88"), cases=PHASES)
+    parser = argument_parser(__doc__, cases=PHASES)
     parser.add_argument("--keys", type=int, default=2_000_000)
     parser.add_argument("--seconds", type=float, default=100, help="the approximate length of each phase")
     options = parse_options(parser)

@@ -15,7 +15,7 @@ from tests.bench import libraries_users
 from tests.bench.libraries_users import USERS
 from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import NEWEST_SERVERS, Server, all_started
+from tests.bench.servers import Server, all_started
 
 TARGET = 1.05
 """The maximum CPU time per job or request, as a multiple of that of Redis 8.8."""
@@ -39,7 +39,7 @@ class Application:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=USERS)
+    parser = argument_parser(__doc__, cases=USERS)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--jobs", type=int, default=100, help="in each round")
     options = parse_options(parser)

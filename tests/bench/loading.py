@@ -16,7 +16,7 @@ from statistics import median
 
 from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import NEWEST_SERVERS, PROGRAMS, connected, send_all, started
+from tests.bench.servers import PROGRAMS, connected, send_all, started
 from tests.processes.nodes import ask
 
 WORDS = [
@@ -109,7 +109,7 @@ DATASETS: dict[str, Callable[[Random, int], Commands]] = {
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=DATASETS)
+    parser = argument_parser(__doc__, cases=DATASETS)
     parser.add_argument("--size", type=int, default=200_000, help="about as many strings or elements")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)

@@ -13,7 +13,7 @@ import psutil
 
 from tests.bench.load import Case, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import REFERENCE, Server, all_started_with_modules, connected, send_all
+from tests.bench.servers import Server, all_started_with_modules, connected, send_all
 
 TARGET = 1.5
 ITEM = "item:__rand_int__"
@@ -74,7 +74,7 @@ def bytes_per_key(server: Server, count: int, lines: Sequence[str]) -> float:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=(*COMMANDS, "memory"))
+    parser = argument_parser(__doc__, cases=(*COMMANDS, "memory"))
     parser.add_argument("--requests", type=int, default=80_000, help="in each round")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)

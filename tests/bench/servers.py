@@ -58,8 +58,7 @@ WITH_MODULES = {name: name for name in ("shoal", "pure", "stack74", "stack88")} 
 """The program that stands for a server where JSON, search or another module is needed."""
 REFERENCE = "redis88"
 """The server that ratios are relative to."""
-USUAL_SERVERS = ("shoal", "pure", "redis88", "valkey9")
-NEWEST_SERVERS = ("shoal", "redis88", "valkey9")
+USUAL_SERVERS = ("shoal", REFERENCE)
 CLUSTER_MODE = ("--cluster-enabled", "yes")
 NO_SYNC_DELAY = ("--repl-diskless-sync-delay", "0")
 VALUE = "0123456789abcdef"

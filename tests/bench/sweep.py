@@ -169,7 +169,7 @@ class Client:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=GROUPS)
+    parser = argument_parser(__doc__, cases=GROUPS)
     parser.add_argument("--sizes", nargs="+", choices=list(SIZES), default=list(SIZES))
     parser.add_argument("--only", nargs="+", metavar="COMMAND", help="instead of all commands of the cases")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")

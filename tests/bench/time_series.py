@@ -17,7 +17,7 @@ import psutil
 from shoal.node.resp.writer import encode_commands
 from tests.bench.load import Case, cpu_seconds, run
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import REFERENCE, Server, all_started_with_modules, connected, send_all
+from tests.bench.servers import Server, all_started_with_modules, connected, send_all
 
 IN_FLIGHT, CLIENTS = 16, 20
 START = 1_700_000_000_000
@@ -120,7 +120,7 @@ def bytes_per_series(server: Server, series: int, samples: int) -> float:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE), cases=("writes", "reads", "memory"))
+    parser = argument_parser(__doc__, cases=("writes", "reads", "memory"))
     parser.add_argument("--requests", type=int, default=100_000, help="writes in each round")
     parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)

@@ -21,7 +21,7 @@ TARGET = 1.5
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=["shoal", "pure", "redis88", "valkey9"])
+    parser = argument_parser(__doc__)
     add_load_options(parser, requests=50_000)
     parser.add_argument("--keys", type=int, default=100_000)
     options = parse_options(parser)

@@ -16,7 +16,7 @@ import numpy as np
 import psutil
 
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import REFERENCE, Server, all_started, connected, read_reply
+from tests.bench.servers import Server, all_started, connected, read_reply
 
 IN_FLIGHT, DIMENSIONS, LATENT_DIMENSIONS = 16, 384, 24
 QUERIES, CHECKED_QUERIES = 320, 32
@@ -61,7 +61,7 @@ def measure(server: Server, elements: int) -> dict[str, float]:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=["shoal", REFERENCE])
+    parser = argument_parser(__doc__)
     parser.add_argument("--elements", type=int, default=100_000)
     options = parse_options(parser)
     with all_started(options.servers) as servers:

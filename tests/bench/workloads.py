@@ -21,7 +21,6 @@ from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
 from tests.bench.servers import (
     CLUSTER_MODE,
-    NEWEST_SERVERS,
     REFERENCE,
     Server,
     all_started,
@@ -122,7 +121,7 @@ def pack(commands: Sequence[Command]) -> bytes:
 
 
 def main() -> int:
-    parser = argument_parser(__doc__, servers=NEWEST_SERVERS, cases=WORKLOADS)
+    parser = argument_parser(__doc__, cases=WORKLOADS)
     parser.add_argument("--rounds", type=int, default=5, help="after one that warms up")
     parser.add_argument("--steps", type=int, help="for each client in each round")
     options = parse_options(parser)
