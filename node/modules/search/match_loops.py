@@ -15,8 +15,8 @@ from numpy import ascontiguousarray, dtype, empty, zeros
 from shoal.node.modules.search import array_casts
 
 _FREQUENCY = 0xFFFF
-MAX_SQUARE = 1e76
-"""The length of a vector with this square still fits 32 bits."""
+MIN_SQUARE, MAX_SQUARE = 1e-75, 1e76
+"""Between these squares, the length of a vector fits 32 bits with all its digits."""
 _INTEGER, _DOUBLE, _SINGLE, _FLAG = dtype("i8"), dtype("f8"), dtype("f4"), dtype("?")
 _NO_IDS = empty(0, _INTEGER)
 _ONE_INTEGER, _ONE_DOUBLE = array("q", [0]), array("d", [0])
@@ -181,16 +181,16 @@ def _is_before(number_at: array[float], serial_at: array[int], one: int, other: 
 
 
 def vector_of(blob: bytes, is_scaled: bool) -> Any:
-    """Return the vector, if wanted with a length of 1. Returns None if it is too long or not finite."""
+    """Return the vector, if wanted with a length of 1. Returns None if its square is out of range."""
     given_at, size, square = array_casts.singles(blob), len(blob) // 4, 0.0
     for position in range(size):
         element = given_at[position]
         square += element * element
-    if not square < MAX_SQUARE:
+    if not MIN_SQUARE < square < MAX_SQUARE:
         return None
     vector = empty(size, _SINGLE)
     element_at = array_casts.singles(vector)
-    divisor = array_casts.single(sqrt(square)) if is_scaled and square else 1.0
+    divisor = array_casts.single(sqrt(square)) if is_scaled else 1.0
     for position in range(size):
         element_at[position] = given_at[position] / divisor
     return vector

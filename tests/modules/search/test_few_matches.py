@@ -70,6 +70,15 @@ def test_distances_do_not_depend_on_the_number_of_vectors(monkeypatch, metric):
     assert answers(1000) == answers(-1)
 
 
+@pytest.mark.parametrize("element", [1e-45, 1e-42, 1e-30, 3e38])
+def test_a_cosine_does_not_depend_on_the_length_of_a_vector(element):
+    node = Searcher()
+    node.run("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC COSINE")
+    node("HSET", "k", "v", blob(element, element))
+    (row,) = node.rows("FT.SEARCH i '*=>[KNN 1 @v $v AS d]' DIALECT 2 PARAMS 2 v", blob(1, 0))
+    assert float(row[b"d"]) == pytest.approx(1 - 0.5**0.5)
+
+
 @pytest.mark.parametrize("limit", ["0 0", "3 4", "115 10", "120 1", "500 5"])
 def test_a_page_is_the_same_with_and_without_a_merge(node, limit):
     query = f"* SORTBY n WITHSCORES WITHSORTKEYS WITHPAYLOADS LIMIT {limit}"

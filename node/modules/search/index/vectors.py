@@ -53,12 +53,12 @@ def _any_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | N
     if options.metric != b"COSINE":
         return vector if vector.dot(vector) < math.inf or np.isfinite(vector).all() else None
     square = np.square(vector, dtype=np.float64).cumsum().item(-1)  # added in order, as by the loop
-    if not square < match_loops.MAX_SQUARE:
-        is_finite = np.isfinite(vector).all()
-        return _any_vector(options, (vector / np.abs(vector).max()).tolist()) if is_finite else None
-    if square:
+    if match_loops.MIN_SQUARE < square < match_loops.MAX_SQUARE:
         vector /= math.sqrt(square)
-    return vector
+        return vector
+    if not (largest := np.abs(vector).max()) < math.inf:
+        return None
+    return _any_vector(options, (vector / largest).tolist()) if largest else vector
 
 
 def _for_graph(options: VectorOptions, vector: Vector) -> Vector:
@@ -120,7 +120,8 @@ class VectorIndex:
         raise IndexingError(self._field, reason)
 
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
-        fingerprint = xxh3_64_intdigest(b"".join(content)) >> 1 | 1 if content else 0  # type: ignore[arg-type]
+        buffers: Any = content  # before Python 3.12, the stubs of numpy do not say that an array is one
+        fingerprint = xxh3_64_intdigest(b"".join(buffers)) >> 1 | 1 if content else 0
         if self._fingerprints.item(id_) == fingerprint:
             return False
         matrix, graph = self._matrix, self.graph
