@@ -57,8 +57,12 @@ def are_between(ids: Any, numbers: Any, low: float, high: float) -> Any:
     return mask
 
 
-def items_at(items: list[Any], positions: Any) -> list[Any]:
-    return [items[position] for position in positions.tolist()]
+def page_of(
+    keys: list[bytes], ids: Any, distances: dict[bytes, Any], positions: list[int]
+) -> tuple[list[bytes], dict[bytes, list[float]]]:
+    """Return the keys and distances of the matches at some positions. `keys` are by id."""
+    shown = {name: [column.item(at) for at in positions] for name, column in distances.items()}
+    return [keys[ids.item(at)] for at in positions], shown
 
 
 def rarity(documents: int, total: int) -> float:
@@ -129,7 +133,7 @@ def lowest(numbers: Any, serials: Any, count: int) -> Any:
 
 def first_matches(
     numbers: Any, highest_first: bool, ids: Any, serials: Any, newest_first: bool, count: int
-) -> tuple[Any, list[Any]]:
+) -> tuple[list[int], list[Any]]:
     """See `rows/ranking.py`."""
     ids, size, capacity = ascontiguousarray(ids, _INTEGER), len(ids), len(serials)
     keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
@@ -144,13 +148,13 @@ def first_matches(
         number_at = array_casts.doubles(numbers)
         for position in range(min(size, len(numbers))):
             key_at[position] = -number_at[position] if highest_first else number_at[position]
-    best: Any = empty(min(count, size), _INTEGER)
+    best = _ONE_INTEGER * min(count, size)
     best_at, values = array_casts.integers(best), []
     _select(key_at, tie_at, size, best_at, count)
     for position in range(0 if numbers is None else len(best)):
         key = key_at[best_at[position]]
         values.append(None if key != key else -key if highest_first else key)
-    return best, values
+    return best.tolist(), values
 
 
 def _select(
@@ -222,6 +226,7 @@ def nearest(products: Any, rows: Any, labels: Any, count: int) -> tuple[Any, Any
     best_at, distance_at = array_casts.integers(best), array_casts.doubles(distances)
     _select(key_at, tie_at, size, best_at, count)
     for position in range(count):
-        key = key_at[best_at[position]]
-        distance_at[position] = key if key == key else inf
-    return labels[best if rows is None else rows[best]], distances
+        at = best_at[position]
+        distance_at[position] = key_at[at] if key_at[at] == key_at[at] else inf
+        best_at[position] = labels.item(at if rows is None else rows.item(at))
+    return best, distances

@@ -14,7 +14,6 @@ from shoal.node.modules.search.aggregation.pipeline import Apply, Filter, Stage
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.cluster.parts import answer_in_steps, former_part
 from shoal.node.modules.search.cluster.queries import ask_shards
-from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import Matches, QueryRequest
 from shoal.node.modules.search.query.measuring import MeasuringPlanner, Meter
 from shoal.node.modules.search.rows.paging import Pager
@@ -90,7 +89,7 @@ class _ProfiledSearch(Search):
         trace.index.count = total
         return [total, rows]
 
-    def _first(self, call: Call, matches: Matches, count: int) -> tuple[Ids, list[Any]]:
+    def _first(self, call: Call, matches: Matches, count: int) -> tuple[list[int], list[Any]]:
         began_ns, first = call.clock_ns(), super()._first(call, matches, count)
         self._sorted_at_ns = call.clock_ns()
         self.trace.processors.append(Meter(b"Sorter", {}, self._sorted_at_ns - began_ns, len(first[0])))

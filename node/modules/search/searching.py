@@ -49,7 +49,6 @@ _MAX_RANKED = 10_000
 
 class Search(QueryRequest):
     _heats: Heats | None = None
-    _styled: Styled | None = None
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
@@ -73,6 +72,7 @@ class Search(QueryRequest):
         if options.expands_json:
             check_expandable(call, self.definition)
         self._as_arrays = self.definition.is_json and (self.dialect >= 3 or options.expands_json)
+        self._styled: Styled | None = None
         if options.styles is not None and not options.no_content:
             self._styled = styled_fields(self.definition, options.styles, options.returned)
 
@@ -96,7 +96,7 @@ class Search(QueryRequest):
         wanted = options.offset + self.limit if self.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
         matches = find_matches(call, self, options, needs_scores)
-        total, index = len(matches.ids), matches.index
+        ids, total, index = matches.ids, len(matches.ids), matches.index
         if has_shards and self.nearest is not None:
             wanted = total  # only the merge knows which of them are among the nearest
         if total <= skipped or not wanted:
@@ -104,26 +104,27 @@ class Search(QueryRequest):
         positions, sort_values = self._first(call, matches, wanted)
         if skipped:
             positions, sort_values = positions[skipped:], sort_values[skipped:]
-        ids, distances = matches.ids[positions], {}
-        keys = match_loops.items_at(index.keys, ids)
-        for name, column in matches.distances.items():
-            distances[name] = column[positions].tolist()
+        keys, distances = match_loops.page_of(index.keys, ids, matches.distances, positions)
         columns: list[list[Any]] = [[None] * len(keys)] * EXPLANATION
         columns[KEY], columns[SORT_VALUE] = keys, sort_values
         if has_shards or options.with_scores:
             scores = matches.scores
             columns[SCORE] = (
-                scores[positions].tolist() if isinstance(scores, np.ndarray) else [float(scores)] * len(keys)
+                [*map(scores.item, positions)]
+                if isinstance(scores, np.ndarray)
+                else [float(scores)] * len(keys)
             )
         if has_shards:
-            columns[SERIAL] = index.serials[ids].tolist()
+            columns[SERIAL] = [*map(index.serials.item, map(ids.item, positions))]
             if self.nearest is not None:
                 columns[DISTANCE] = distances[self.distance_names[-1]]
         if options.explains_scores:
-            columns.append(explanations(self, options, index, ids, columns[SCORE]))
+            columns.append(explanations(self, options, index, ids[positions], columns[SCORE]))
         if options.no_content and not options.with_payloads:
             return total, columns
-        highlighter = Highlighter(self, options, index, ids, self._styled) if self._styled else None
+        highlighter = (
+            Highlighter(self, options, index, ids[positions], self._styled) if self._styled else None
+        )
         layout = self._layout()
         columns[PAYLOAD], contents = row_loops.read_rows(
             self.db, layout, keys, distances, self._as_arrays, self.budget, self.max_bytes
@@ -137,7 +138,7 @@ class Search(QueryRequest):
         columns[CONTENT] = contents
         return total, columns
 
-    def _first(self, call: Call, matches: Matches, count: int) -> tuple[Ids, list[Any]]:
+    def _first(self, call: Call, matches: Matches, count: int) -> tuple[list[int], list[Any]]:
         """Return the positions of the best matches, and the values by which they are sorted."""
         name, is_descending = self.options.sort_by, self.options.is_descending
         ids, index = matches.ids, matches.index
@@ -148,7 +149,8 @@ class Search(QueryRequest):
         if name in index.numbers:
             numbers = index.expiries.live_numbers(name, ids, call.now_ms, index.numbers[name].firsts[ids])
         elif (numbers := matches.distances.get(name)) is None:
-            return self._first_by_text(call, index, ids, name, count)
+            best, values = self._first_by_text(call, index, ids, name, count)
+            return best.tolist(), values
         return first_matches(numbers, is_descending, ids, index.serials, is_descending, count)
 
     def _first_by_text(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
@@ -90,7 +90,7 @@ class SearchIndex(KeyIndex):
         self._filter = None if definition.filter is None else parse_expression(definition.filter)
         self.failures: dict[bytes | None, Failures] = {}
         """By the name of the field. None has the sum."""
-        self.uses: Counter[int] = Counter()
+        self.uses: defaultdict[int, int] = defaultdict(int)
         """The number of queries in each dialect."""
         self.writes = 0
         self.is_first_build = False
@@ -191,8 +191,10 @@ class SearchIndex(KeyIndex):
         document = as_document(value)
         if self._filter is not None and not self._passes_filter(key, document):
             return self.remove(key)
+        contents = []
         try:
-            contents = [part.read(document) for part in self._parts]
+            for part in self._parts:
+                contents.append((part, part.read(document)))  # noqa: PERF401
         except (IndexingError, CommandError) as error:  # a JSON path can exceed its limit of work
             self._note_failure(key, error)
             return self.remove(key)
@@ -200,8 +202,8 @@ class SearchIndex(KeyIndex):
         has_changed = id_ is None
         if id_ is None:
             id_ = self._new_id(key)
-        for number, part in enumerate(self._parts):
-            has_changed |= part.put(id_, contents[number])
+        for part, content in contents:
+            has_changed |= part.put(id_, content)
         has_ttls = getattr(value, "expiries", None) is not None
         if has_ttls or self.expiries.counts:
             self.expiries.put(id_, self.definition.fields, value if has_ttls else None)

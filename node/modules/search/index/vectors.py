@@ -105,7 +105,10 @@ class VectorIndex:
         return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
-        return list(map(self._converted, document.vectors(self._field))) or None
+        sources = document.vectors(self._field)
+        return (
+            [self._converted(sources[0])] if len(sources) == 1 else [*map(self._converted, sources)] or None
+        )
 
     def _converted(self, source: bytes | list[Any]) -> Vector:
         options = self.options

@@ -24,7 +24,7 @@ cpdef ids_in(list lists, int shift, int64_t field_bits)
 @cython.locals(capacity=Py_ssize_t, position=Py_ssize_t, id_at=Integers, number_of=Doubles, is_inside=Flags)
 cpdef are_between(ids, numbers, double low, double high)
 
-cpdef list items_at(list items, positions)
+cpdef tuple page_of(list keys, ids, dict distances, list positions)
 cpdef double rarity(int64_t documents, int64_t total) except *
 
 
@@ -85,6 +85,6 @@ cpdef first_rows(ids, rows)
 
 @cython.locals(
     size=Py_ssize_t, position=Py_ssize_t, key_at=Doubles, tie_at=Integers, product_at=Singles,
-    best_at=Integers, distance_at=Doubles, key=double,
+    best_at=Integers, distance_at=Doubles, at=Py_ssize_t,
 )
 cpdef tuple nearest(products, rows, labels, Py_ssize_t count)

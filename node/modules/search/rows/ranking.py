@@ -40,14 +40,14 @@ def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, cou
 
 def first_matches(
     numbers: Any, highest_first: bool, ids: Ids, serials: Ids, newest_first: bool, count: int
-) -> tuple[Ids, list[Any]]:
+) -> tuple[list[int], list[Any]]:
     """Like `first_by_number`, but `serials` are by id. Also returns the numbers, with None for NaN."""
     if len(ids) <= FEW and count <= MAX_INSERTED:
         return match_loops.first_matches(numbers, highest_first, ids, serials, newest_first, count)
     keys = -numbers if highest_first and numbers is not None else numbers
     positions = first_by_number(keys, -serials[ids] if newest_first else serials[ids], count)
     best = [] if numbers is None else numbers[positions].tolist()
-    return positions, [number if number == number else None for number in best]
+    return positions.tolist(), [number if number == number else None for number in best]
 
 
 def first_by_value(values: Sequence[Any], serials: Ids, count: int, is_descending: bool) -> Ids:
