@@ -27,6 +27,7 @@ _SCAN_BYTES = 32 << 20
 """How much is scanned between two checks of the timeout."""
 _GATHER_BYTES = 256 << 10
 """Scattered rows are copied in batches that fit the CPU's cache."""
+_products = np.ndarray.dot
 
 
 class Matrix:
@@ -38,7 +39,7 @@ class Matrix:
         self._vectors = np.empty((0, dimensions), dtype)
         self._squares = np.empty(0, dtype)
         self._labels: Ids = np.empty(0, np.int64)
-        self._count = 0
+        self._count = self.memory = 0
         self._first_rows: Ids = np.empty(0, np.int64)
         """By id: the row of its first vector, or -1."""
         self._further_rows: dict[int, int] = {}
@@ -50,9 +51,8 @@ class Matrix:
     def __len__(self) -> int:
         return self._count
 
-    @property
-    def memory(self) -> int:
-        return self._count * (_ROW_BYTES + self.row_bytes) + len(self._further_rows) * _FURTHER_ROW_BYTES
+    def _bytes_for(self, label: int) -> int:
+        return _ROW_BYTES + self.row_bytes + (_FURTHER_ROW_BYTES if label >> ID_BITS else 0)
 
     def grow(self, capacity: int) -> None:
         """Allow the ids below this."""
@@ -63,6 +63,7 @@ class Matrix:
         if row == len(self._labels):
             self._resize(row + self._spare_rows())
         self._count += 1
+        self.memory += self._bytes_for(label)
         self._store(row, label, vector)
 
     def replace(self, id_: int, vector: Vector) -> int:
@@ -88,6 +89,7 @@ class Matrix:
         else:
             row, self._first_rows[label] = self._first_rows.item(label), -1
         last = self._count = self._count - 1
+        self.memory -= self._bytes_for(label)
         if row != last:
             self._store(row, self._labels.item(last), self._vectors[last])
         if len(self._labels) > last + 2 * self._spare_rows():
@@ -128,9 +130,7 @@ class Matrix:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
         size = self._count if rows is None else len(rows)
         if self._suits_loops and size <= 4 * FEW and count <= MAX_INSERTED:
-            return match_loops.nearest(
-                self._each(rows, np.ndarray.dot, query, check), rows, self._labels, count
-            )
+            return match_loops.nearest(self._each(rows, _products, query, check), rows, self._labels, count)
         if size <= _FEW_ROWS or (self._is_euclidean and size * self.row_bytes <= _FEW_BYTES):
             return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
@@ -151,7 +151,7 @@ class Matrix:
         if self._is_euclidean:
             distances = self._each(rows, _squared_distances, query, check)
         else:
-            distances = self._one - self._each(rows, np.ndarray.dot, query, check)
+            distances = self._one - self._each(rows, _products, query, check)
         order = distances.argsort(kind="stable")
         return self._labels[rows[order]], _without_nan(distances[order])
 
@@ -161,7 +161,7 @@ class Matrix:
         One product of the matrix is much faster than a difference for each row. But |a|² + |b|² - 2ab loses
         digits where the vectors are long and close, so it only selects the rows that are then measured.
         """
-        products = self._each(rows, np.ndarray.dot, query, check)
+        products = self._each(rows, _products, query, check)
         if not self._is_euclidean:
             distances = self._one - products
             return distances, distances

@@ -7,6 +7,7 @@ candidates. A query takes whichever way costs less, so a small index or a narrow
 from __future__ import annotations
 
 import math
+from array import array
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -90,7 +91,7 @@ class VectorIndex:
         self.graph = _new_graph(options, self._matrix) if options.algorithm == b"HNSW" else None
         self._counts: Ids = np.empty(0, np.int64)
         """By id: the number of its vectors."""
-        self._fingerprints: Ids = np.empty(0, np.int64)
+        self._fingerprints = array("Q")
         """By id: a hash of its vectors, so that a write to another field leaves the graph alone."""
         self._has_several = False
         """Whether any document has ever had more than one vector."""
@@ -124,8 +125,8 @@ class VectorIndex:
 
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
         buffers: Any = content  # before Python 3.12, the stubs of numpy do not say that an array is one
-        fingerprint = xxh3_64_intdigest(b"".join(buffers)) >> 1 | 1 if content else 0
-        if self._fingerprints.item(id_) == fingerprint:
+        fingerprint = xxh3_64_intdigest(b"".join(buffers)) | 1 if content else 0
+        if self._fingerprints[id_] == fingerprint:
             return False
         matrix, graph = self._matrix, self.graph
         if content and len(content) == 1 == self._counts.item(id_):
@@ -149,7 +150,8 @@ class VectorIndex:
         return True
 
     def grow(self, capacity: int) -> None:
-        self._counts, self._fingerprints = grown(self._counts, capacity), grown(self._fingerprints, capacity)
+        self._counts = grown(self._counts, capacity)
+        self._fingerprints = self._fingerprints + array("Q", [0]) * (capacity - len(self._fingerprints))
         self._matrix.grow(capacity)
 
     @np.errstate(all="ignore")

@@ -138,7 +138,7 @@ N = TypeVar("N", bound=Node)
 def changed(node: N, **changes: object) -> N:
     """Return a copy. Quicker than `replace`, which would also lose the attributes."""
     copy = object.__new__(type(node))
-    copy.__dict__ = node.__dict__ | changes
+    copy.__dict__ = {**node.__dict__, **changes}  # after `|`, the attributes would be slower to read
     return copy
 
 
