@@ -62,7 +62,13 @@ def page_of(
 ) -> tuple[list[bytes], dict[bytes, list[float]]]:
     """Return the keys and distances of the matches at some positions. `keys` are by id."""
     shown = {name: [column.item(at) for at in positions] for name, column in distances.items()}
-    return [keys[ids.item(at)] for at in positions], shown
+    ids, size, page = ascontiguousarray(ids, _INTEGER), len(ids), []
+    id_at = array_casts.integers(ids)
+    for position in positions:
+        if not 0 <= position < size:
+            raise IndexError
+        page.append(keys[id_at[position]])
+    return page, shown
 
 
 def rarity(documents: int, total: int) -> float:

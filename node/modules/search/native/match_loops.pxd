@@ -24,7 +24,10 @@ cpdef ids_in(list lists, int shift, int64_t field_bits)
 @cython.locals(capacity=Py_ssize_t, position=Py_ssize_t, id_at=Integers, number_of=Doubles, is_inside=Flags)
 cpdef are_between(ids, numbers, double low, double high)
 
+
+@cython.locals(size=Py_ssize_t, position=Py_ssize_t, id_at=Integers)
 cpdef tuple page_of(list keys, ids, dict distances, list positions)
+
 cpdef double rarity(int64_t documents, int64_t total) except *
 
 
