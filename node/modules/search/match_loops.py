@@ -15,8 +15,8 @@ from numpy import ascontiguousarray, dtype, empty, zeros
 from shoal.node.modules.search import array_casts
 
 _FREQUENCY = 0xFFFF
-MAX_SQUARE = 1e76
-"""The length of a vector with this square still fits 32 bits."""
+MIN_SQUARE, MAX_SQUARE = 1e-75, 1e76
+"""Between these squares, the length of a vector fits 32 bits with all its digits."""
 _INTEGER, _DOUBLE, _SINGLE, _FLAG = dtype("i8"), dtype("f8"), dtype("f4"), dtype("?")
 _NO_IDS = empty(0, _INTEGER)
 _ONE_INTEGER, _ONE_DOUBLE = array("q", [0]), array("d", [0])
@@ -57,8 +57,18 @@ def are_between(ids: Any, numbers: Any, low: float, high: float) -> Any:
     return mask
 
 
-def items_at(items: list[Any], positions: Any) -> list[Any]:
-    return [items[position] for position in positions.tolist()]
+def page_of(
+    keys: list[bytes], ids: Any, distances: dict[bytes, Any], positions: list[int]
+) -> tuple[list[bytes], dict[bytes, list[float]]]:
+    """Return the keys and distances of the matches at some positions. `keys` are by id."""
+    shown = {name: [column.item(at) for at in positions] for name, column in distances.items()}
+    ids, size, page = ascontiguousarray(ids, _INTEGER), len(ids), []
+    id_at = array_casts.integers(ids)
+    for position in positions:
+        if not 0 <= position < size:
+            raise IndexError
+        page.append(keys[id_at[position]])
+    return page, shown
 
 
 def rarity(documents: int, total: int) -> float:
@@ -129,7 +139,7 @@ def lowest(numbers: Any, serials: Any, count: int) -> Any:
 
 def first_matches(
     numbers: Any, highest_first: bool, ids: Any, serials: Any, newest_first: bool, count: int
-) -> tuple[Any, list[Any]]:
+) -> tuple[list[int], list[Any]]:
     """See `rows/ranking.py`."""
     ids, size, capacity = ascontiguousarray(ids, _INTEGER), len(ids), len(serials)
     keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
@@ -144,13 +154,13 @@ def first_matches(
         number_at = array_casts.doubles(numbers)
         for position in range(min(size, len(numbers))):
             key_at[position] = -number_at[position] if highest_first else number_at[position]
-    best: Any = empty(min(count, size), _INTEGER)
+    best = _ONE_INTEGER * min(count, size)
     best_at, values = array_casts.integers(best), []
     _select(key_at, tie_at, size, best_at, count)
     for position in range(0 if numbers is None else len(best)):
         key = key_at[best_at[position]]
         values.append(None if key != key else -key if highest_first else key)
-    return best, values
+    return best.tolist(), values
 
 
 def _select(
@@ -181,16 +191,16 @@ def _is_before(number_at: array[float], serial_at: array[int], one: int, other: 
 
 
 def vector_of(blob: bytes, is_scaled: bool) -> Any:
-    """Return the vector, if wanted with a length of 1. Returns None if it is too long or not finite."""
+    """Return the vector, if wanted with a length of 1. Returns None if its square is out of range."""
     given_at, size, square = array_casts.singles(blob), len(blob) // 4, 0.0
     for position in range(size):
         element = given_at[position]
         square += element * element
-    if not square < MAX_SQUARE:
+    if not MIN_SQUARE < square < MAX_SQUARE:
         return None
     vector = empty(size, _SINGLE)
     element_at = array_casts.singles(vector)
-    divisor = array_casts.single(sqrt(square)) if is_scaled and square else 1.0
+    divisor = array_casts.single(sqrt(square)) if is_scaled else 1.0
     for position in range(size):
         element_at[position] = given_at[position] / divisor
     return vector
@@ -222,6 +232,7 @@ def nearest(products: Any, rows: Any, labels: Any, count: int) -> tuple[Any, Any
     best_at, distance_at = array_casts.integers(best), array_casts.doubles(distances)
     _select(key_at, tie_at, size, best_at, count)
     for position in range(count):
-        key = key_at[best_at[position]]
-        distance_at[position] = key if key == key else inf
-    return labels[best if rows is None else rows[best]], distances
+        at = best_at[position]
+        distance_at[position] = key_at[at] if key_at[at] == key_at[at] else inf
+        best_at[position] = labels.item(at if rows is None else rows.item(at))
+    return best, distances

@@ -7,6 +7,7 @@ candidates. A query takes whichever way costs less, so a small index or a narrow
 from __future__ import annotations
 
 import math
+from array import array
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -53,12 +54,12 @@ def _any_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | N
     if options.metric != b"COSINE":
         return vector if vector.dot(vector) < math.inf or np.isfinite(vector).all() else None
     square = np.square(vector, dtype=np.float64).cumsum().item(-1)  # added in order, as by the loop
-    if not square < match_loops.MAX_SQUARE:
-        is_finite = np.isfinite(vector).all()
-        return _any_vector(options, (vector / np.abs(vector).max()).tolist()) if is_finite else None
-    if square:
+    if match_loops.MIN_SQUARE < square < match_loops.MAX_SQUARE:
         vector /= math.sqrt(square)
-    return vector
+        return vector
+    if not (largest := np.abs(vector).max()) < math.inf:
+        return None
+    return _any_vector(options, (vector / largest).tolist()) if largest else vector
 
 
 def _for_graph(options: VectorOptions, vector: Vector) -> Vector:
@@ -90,7 +91,7 @@ class VectorIndex:
         self.graph = _new_graph(options, self._matrix) if options.algorithm == b"HNSW" else None
         self._counts: Ids = np.empty(0, np.int64)
         """By id: the number of its vectors."""
-        self._fingerprints: Ids = np.empty(0, np.int64)
+        self._fingerprints = array("Q")
         """By id: a hash of its vectors, so that a write to another field leaves the graph alone."""
         self._has_several = False
         """Whether any document has ever had more than one vector."""
@@ -105,7 +106,10 @@ class VectorIndex:
         return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
-        return list(map(self._converted, document.vectors(self._field))) or None
+        sources = document.vectors(self._field)
+        return (
+            [self._converted(sources[0])] if len(sources) == 1 else [*map(self._converted, sources)] or None
+        )
 
     def _converted(self, source: bytes | list[Any]) -> Vector:
         options = self.options
@@ -120,8 +124,9 @@ class VectorIndex:
         raise IndexingError(self._field, reason)
 
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
-        fingerprint = xxh3_64_intdigest(b"".join(content)) >> 1 | 1 if content else 0  # type: ignore[arg-type]
-        if self._fingerprints.item(id_) == fingerprint:
+        buffers: Any = content  # before Python 3.12, the stubs of numpy do not say that an array is one
+        fingerprint = xxh3_64_intdigest(b"".join(buffers)) | 1 if content else 0
+        if self._fingerprints[id_] == fingerprint:
             return False
         matrix, graph = self._matrix, self.graph
         if content and len(content) == 1 == self._counts.item(id_):
@@ -145,7 +150,8 @@ class VectorIndex:
         return True
 
     def grow(self, capacity: int) -> None:
-        self._counts, self._fingerprints = grown(self._counts, capacity), grown(self._fingerprints, capacity)
+        self._counts = grown(self._counts, capacity)
+        self._fingerprints = self._fingerprints + array("Q", [0]) * (capacity - len(self._fingerprints))
         self._matrix.grow(capacity)
 
     @np.errstate(all="ignore")
