@@ -23,7 +23,7 @@ from shoal.node.resp.native.buffer cimport append, contents, literal, slice_of, 
 from shoal.node.resp.native.replies cimport write_reply
 from shoal.node.resp.native.writer cimport write_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, REPORT, SCRIPT, is_kind
+from shoal.node.server.native.commands cimport CONNECTION, EXEC, HANDLER, MULTI, REPORT, SCRIPT, is_kind
 from shoal.node.server.native.handler_call cimport call_handler
 from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, read_name, share_of, skip, trim
 from shoal.node.server.native.tracked_keys cimport TrackedKeys
@@ -343,6 +343,8 @@ cdef class NativeDispatcher:
             if request.reply_bytes >= <int64_t>self._command_logs.reply_bytes:
                 argv = arguments_of(request.argv, request.argc)
                 self._command_logs.record_reply(self._session, argv, request.reply_bytes)
+        if _may_grow(request) and self.call.db is not None and self.is_over_limit():
+            self.needs_full_turn = True  # it evicts, even if only reads follow
         self.check_share()
         return elapsed_ns
 
@@ -422,6 +424,10 @@ cdef class NativeDispatcher:
 cdef inline bint _joins_batch(const Request* request, int position) noexcept:
     is_first_report = position == 0 and is_kind(request, REPORT)
     return is_kind(request, HANDLER) or is_kind(request, CONNECTION) or is_first_report
+
+
+cdef inline bint _may_grow(const Request* request) noexcept:
+    return (<Command>request.command).may_grow or is_kind(request, SCRIPT) or is_kind(request, EXEC)
 
 
 cdef bint _have_observers_changed(NativeCall call) except -1:

@@ -209,3 +209,17 @@ def test_young_objects_discarded_keys_and_propagated_writes_are_memory_to_releas
     node.server.receive(session, encode_command((b"MSET", *(b"%d" % number for number in range(5000)))))
     node.server.receive(session, b"FLUSHALL ASYNC\r\n")
     assert has_memory()
+
+
+@pytest.mark.parametrize("write", [b"SETBIT k 16000000 0", b"MULTI; SETBIT k 16000000 0; EXEC"])
+def test_the_turn_after_a_write_that_exceeds_maxmemory_evicts_although_it_only_reads(node, write):
+    node.server.aof.record(AofMode.OFF, recording=False)
+    (session,) = node.server.sessions.values()
+    node.server.receive(session, b"CONFIG SET maxmemory 1mb maxmemory-policy volatile-random\r\n")
+    node.server.receive(session, b"SET n 1 EX 600\r\n")
+    requests = [GET]
+    node.perform_effects = lambda: requests and node.client.send(requests.pop())
+    node.client.send(b"".join(encode_command(line.split()) for line in write.split(b";")))
+    node.reactor._event_loop.serve(DEADLINE_SECONDS, False, BUSY_TASKS)
+    node.read_replies()
+    assert node.replies.endswith(b":0\r\n$-1\r\n")
