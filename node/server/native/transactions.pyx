@@ -8,8 +8,10 @@ Why it is safe: no other client runs between MULTI and EXEC, so one check stands
 """
 
 cimport cython
+from libc.stdint cimport int64_t
 
 from shoal.node.commands.native.call cimport MAX_REPLY_BYTES
+from shoal.node.dataset.native.btree cimport pace
 from shoal.node.resp.native.buffer cimport Slice, append, literal, release, reserve, slice_of, to_bytes
 from shoal.node.resp.native.writer cimport write_array, write_ok
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
@@ -19,6 +21,7 @@ from shoal.node.server.native.dispatch cimport (
 )
 from shoal.node.server.native.requests cimport NO_SLOT, arguments_of, read, share_of, trim
 
+from shoal.node.dataset.structures.long_calls import let_threads_run
 from shoal.node.server.state import transaction as transaction_module
 from shoal.node.server.state.session import Session
 
@@ -30,6 +33,7 @@ cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute WATCHED_CHANGED = attribute(Session, "watched_changed")
 
 cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction_module.BYTES_PER_ARGUMENT
+cdef int64_t MAX_GIL_NS = 1_000_000  # then the heartbeat thread may run; see `long_calls.py`
 cdef Slice QUEUED = literal(b"+QUEUED\r\n")
 
 
@@ -114,7 +118,7 @@ cdef class NativeTransactions:
         queued = [argv for _, argv in transaction.queued]
         cdef Share share = share_of(queued, 0)
         while self._read(&share) is not NULL:
-            pass
+            pace(self._requests.size // sizeof(Request))
         cdef Request* exec_ = self._all()
         if transaction.broken or self._requests.size != (1 + len(queued)) * <Py_ssize_t>sizeof(Request):
             return False
@@ -169,6 +173,7 @@ cdef class NativeTransactions:
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Py_ssize_t output_bytes = dispatcher.output_bytes()
         cdef int index, sharing = 0
+        cdef int64_t gil_ns = 0
         if load(session, WATCHED):
             session.unwatch()
         store(session, IN_EXEC, True)
@@ -184,6 +189,10 @@ cdef class NativeTransactions:
                     dispatcher.checks.request_marker(<Command>queued[index].command, True)
                 dispatcher.run(session, queued + index, IN_TRANSACTION)
             queued[index].nanoseconds = dispatcher.timing.count(session, queued + index)
+            gil_ns += queued[index].nanoseconds
+            if gil_ns > MAX_GIL_NS:
+                gil_ns = 0
+                let_threads_run()
             sharing += _is_metered(queued + index)
             if dispatcher.call.reply.size > MAX_REPLY_BYTES:
                 dispatcher.queue_replies()

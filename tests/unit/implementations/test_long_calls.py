@@ -86,6 +86,19 @@ def test_a_long_reply_stays_compiled(client, line):
     ],
 )
 def test_a_long_compiled_command_lets_threads_run(client, line):
+    assert chances_for_threads(client, line) >= 2
+
+
+@pytest.mark.parametrize(("step_us", "chances"), [(1, 0), (600, 5)])
+def test_a_compiled_transaction_lets_threads_run_after_each_millisecond(step_us, chances):
+    world = World()
+    client = world.client()
+    run(client, "MULTI" + "; INCR a" * 10)
+    world.timer.step_us = step_us
+    assert chances_for_threads(client, "EXEC") == chances
+
+
+def chances_for_threads(client, line: str) -> int:
     calls = []
     sys.setprofile(lambda frame, event, argument: calls.append((event, frame.f_code.co_name)))
     try:
@@ -93,7 +106,7 @@ def test_a_long_compiled_command_lets_threads_run(client, line):
     finally:
         sys.setprofile(None)
     assert in_python == []
-    assert calls.count(("call", "let_threads_run")) >= 2
+    return calls.count(("call", "let_threads_run"))
 
 
 @pytest.mark.parametrize(("name_bytes", "in_python"), [(100, []), (1000, ["XPENDING"])])
