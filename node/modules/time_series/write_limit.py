@@ -57,7 +57,7 @@ def check_samples(
 
 
 def check_destinations(
-    call: Call, found: Mapping[bytes, Series], keys: Sequence[bytes], texts: Sequence[bytes], has_runs: bool
+    call: Call, found: Mapping[bytes, Series], words: Sequence[bytes], has_runs: bool, are_appends: bool
 ) -> None:
     """Like `check_samples`, for what rules write. That can be late even if all samples are in order."""
     rules = [
@@ -66,14 +66,20 @@ def check_destinations(
         for name, bucket in source.rules.items()
         if (destination := source.destination(call.db, name)) is not None
         and destination.chunk_size * SAMPLES_PER_BYTE > ORDINARY_REWRITE
+        and (not are_appends or name in found or _is_ahead(destination, source, bucket))
     ]
     if not rules or call.is_replaying:
         return
-    times_of = _times_by_key(call, keys, texts)
+    times_of = _times_by_key(call, words[::3], words[1::3])
     budget = Budget.for_write(call, work=FREE_WORK, error=TOO_MUCH_WORK)
     for source, bucket, destination in rules:
         times = times_of[destination.name] | _written_starts(source, bucket, times_of[source.name], has_runs)
         _spend_on_late(budget, destination, [times[at] for at in sorted(times)], has_runs)
+
+
+def _is_ahead(destination: Series, source: Series, bucket: bucket_loops.Bucket) -> bool:
+    """Whether the rule's open bucket will be late."""
+    return destination.timeline.tail.last_time >= bucket.start_of(source.timeline.tail.last_time)
 
 
 def _times_by_key(call: Call, keys: Sequence[bytes], texts: Sequence[bytes]) -> Mapping[bytes, Times]:

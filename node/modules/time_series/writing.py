@@ -178,11 +178,12 @@ def add_many(call: Call, *words: bytes) -> Reply:
             found[key] = each
     for each in found.values():
         is_one_by_one = is_one_by_one or each.policy is None or each.source in found
-    if not _are_ordinary_appends(found, words, call.now_ms):
+    are_appends = _are_ordinary_appends(found, words, call.now_ms)
+    if not are_appends:
         check_samples(call, found, keys, words[1::3], not is_one_by_one)
         runs = None if is_one_by_one else LateRuns(db)
     if len(keys) > len(found) + FREE_SAMPLES:
-        check_destinations(call, found, keys, words[1::3], not is_one_by_one)
+        check_destinations(call, found, words, not is_one_by_one, are_appends)
     replies: list[Reply] = []
     for at in range(0, len(words), 3):
         key, timestamp, text = words[at], words[at + 1], words[at + 2]

@@ -251,6 +251,18 @@ def test_samples_in_order_can_be_late_in_the_large_chunk_of_a_destination(monkey
     assert (ask(server, "TS.GET", "source") == []) == is_refused
 
 
+@pytest.mark.parametrize(("start", "is_estimated"), [(100, False), (0, True)])
+def test_appends_that_stay_appends_in_the_destination_need_no_estimate(monkeypatch, start, is_estimated):
+    server, estimates = Ours(), []
+    monkeypatch.setattr(write_limit, "_written_starts", lambda *args: estimates.append(args) or {})
+    ask(server, "TS.CREATE", "source")
+    ask(server, "TS.CREATE", "sums", "CHUNK_SIZE", 1 << 20)
+    ask(server, "TS.CREATERULE", "source", "sums", "AGGREGATION", "sum", 1)
+    ask(server, "TS.MADD", "source", 98, 1, "source", 99, 1)
+    ask(server, "TS.MADD", *(word for time in range(20) for word in ("source", start + time, 1)))
+    assert bool(estimates) == is_estimated
+
+
 @pytest.mark.parametrize(("duration", "is_refused"), [(1000, False), (1, True)])
 def test_many_rules_pay_for_the_buckets_that_close(monkeypatch, duration, is_refused):
     monkeypatch.setattr(write_limit, "FREE_WORK", 1000)
