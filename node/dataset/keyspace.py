@@ -50,7 +50,7 @@ class Keyspace(KeyspaceState):
 
     @property
     def persistent_bytes(self) -> int:
-        """The memory of the keys without an expiry, which a volatile policy cannot evict."""
+        """The memory of the slots and of the keys without an expiry, which a volatile policy may keep."""
         return sum(each.store.data_bytes - each.store.expiring_bytes for each in self.databases)
 
     def __len__(self) -> int:

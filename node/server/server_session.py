@@ -154,14 +154,14 @@ class ServerSession(Session):
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
 
     def has_room_for(self, size: int, kept: int = 0) -> bool:
-        policy = self.server.config.maxmemory_policy
-        if policy.startswith("volatile"):
-            kept = max(kept, self.keyspace.persistent_bytes)
+        keyspace, policy = self.keyspace, self.server.config.maxmemory_policy
         if policy == "noeviction":
-            kept = self.keyspace.data_bytes
-        else:  # nothing is evicted within a transaction or script, so its writes must not add up for ever
-            kept = max(kept, self.keyspace.data_bytes - self.keyspace.max_data_bytes)
-        return self.is_replaying or kept + size <= self.keyspace.max_data_bytes
+            kept = keyspace.data_bytes
+        elif policy.startswith("volatile"):
+            kept = max(kept, keyspace.persistent_bytes)
+        # Nothing is evicted within a transaction or script, so its writes must not add up for ever.
+        kept = max(kept, keyspace.data_bytes - keyspace.max_data_bytes)
+        return self.is_replaying or kept + size <= keyspace.max_data_bytes
 
     def may_read_every_key(self, *args: bytes) -> bool:
         if not self.restricted:
