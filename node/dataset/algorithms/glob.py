@@ -27,7 +27,7 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.algorithms import glob_loops
 
-CACHED_PATTERNS, CACHED_HUGE_PATTERNS, MAX_USUAL_BYTES = 256, 4, 4096
+CACHED_PATTERNS, CACHED_HUGE_PATTERNS, MAX_USUAL_BYTES = 256, 4, 16 << 10
 """A matcher takes about eight times the size of its pattern, outside `maxmemory`."""
 MAX_NESTED_STARS = 1000
 PIECES_WITH_MASKS, MAX_KEPT_MASK_BITS = 8, 1024

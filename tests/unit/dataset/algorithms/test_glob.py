@@ -209,8 +209,8 @@ def test_patterns_around_the_size_of_a_machine_word(positions: int, end: bytes) 
 
 
 def test_only_a_few_huge_patterns_are_kept():
-    usual, first = glob.matcher_for(b"user:*"), weakref.ref(glob.matcher_for(b"?" * 5000))
+    usual, first = glob.matcher_for(b"user:*"), weakref.ref(glob.matcher_for(b"?" * 20_000))
     assert first() is not None
     for extra in range(glob.CACHED_HUGE_PATTERNS):
-        glob.matcher_for(b"?" * (5001 + extra))
+        glob.matcher_for(b"?" * (20_001 + extra))
     assert first() is None and glob.matcher_for(b"user:*") is usual
