@@ -8,8 +8,9 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from shoal.cluster.slots import home_slot
+from shoal.cluster.slots import SLOT_COUNT, home_slot
 from shoal.node.dataset.database import Database
+from shoal.node.dataset.storage.key_sizes import SLOT_BYTES
 from shoal.node.dataset.structures.lfu import LfuSettings
 from shoal.node.dataset.subscriptions import IndexFactory
 from shoal.node.dataset.types.module_values import ModuleData
@@ -50,8 +51,12 @@ class Keyspace(KeyspaceState):
 
     @property
     def persistent_bytes(self) -> int:
-        """The memory of the slots and of the keys without an expiry, which a volatile policy may keep."""
-        return sum(each.store.data_bytes - each.store.expiring_bytes for each in self.databases)
+        """The least memory that a volatile policy leaves."""
+        total = 0
+        for store in (each.store for each in self.databases):
+            tables = min(2 * store.expiry_count, SLOT_COUNT)  # an evicted key may free its slot and its group
+            total += max(store.data_bytes - store.expiring_bytes - tables * SLOT_BYTES, 0)
+        return total
 
     def __len__(self) -> int:
         return sum(map(len, self.databases))

@@ -407,6 +407,12 @@ def test_a_volatile_policy_has_room_only_in_place_of_keys_with_a_ttl(world: Worl
     assert counted(world) <= world.server.config.maxmemory
 
 
+def test_a_volatile_policy_also_frees_the_slots_of_its_keys(world: World, client: Client) -> None:
+    for number in range(1000):
+        client("SET", number, "v", "EX", 1000)
+    assert world.server.keyspace.persistent_bytes == 0
+
+
 def test_small_payloads_must_not_add_up_in_a_transaction(world: World, client: Client) -> None:
     packed = b"\x00x" + b"\xe0\xff\x00" * 8000
     payload = seal(b"\x00" + compressed_head(len(packed), 1 + 264 * 8000) + packed)
