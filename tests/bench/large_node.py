@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import sys
 import time
+from argparse import Namespace
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -46,9 +47,29 @@ class Figures(NamedTuple):
 
 
 def main() -> int:
-    parser = argument_parser(__doc__)
+    parser = argument_parser(__doc__, cases=("events", "memory"))
     parser.add_argument("--strings", type=int, default=10_000_000, help="all other sizes follow from it")
     options = parse_options(parser)
+    tables = compare_events(options) if "events" in options.cases else []
+    if "memory" in options.cases:
+        tables.append(memory := Table("Added resident MB", options.servers, ".1f"))
+        for fill in FILLS:
+            sizes = {name: added_mb(name, fill, options.strings) for name in options.servers}
+            if min(sizes.values()) > 0:  # a small run may fit in free memory
+                memory.add(fill, sizes, at_most=MAX_MEMORY_RATIO)
+    return exit_status(*tables)
+
+
+def added_mb(name: str, fill: str, strings: int) -> float:
+    """On a server of its own. Beside other keys, Redis would free its old key tables meanwhile."""
+    with started(PROGRAMS[name].command) as server:
+        work = fills(server, strings)
+        if fill == "Pending entries":
+            work["One large stream"]()
+        return measure(server, work[fill]).added_mb
+
+
+def compare_events(options: Namespace) -> list[Table]:
     results: dict[str, dict[str, Figures]] = {}
     for name in options.servers:
         command = PROGRAMS[name].command
@@ -65,14 +86,10 @@ def main() -> int:
     seconds = Table("Seconds", options.servers)
     seconds.add("BGSAVE", row("BGSAVE", "seconds"), at_most=MAX_SAVE_RATIO)
     seconds.add("A full sync", row("A full sync", "seconds"))
-    memory = Table("Added resident MB", options.servers, ".1f")
-    for event in FILLS:
-        if min(row(event, "added_mb").values()) > 0:  # a small run may fit in free memory
-            memory.add(event, row(event, "added_mb"), at_most=MAX_MEMORY_RATIO)
     waits = Table("Longest wait in ms", options.servers, ".0f", reference=None)
     for event in results:
         waits.add_absolute(event, row(event, "wait_ms"), at_most=MAX_WAIT_MS)
-    return exit_status(seconds, memory, waits)
+    return [seconds, waits]
 
 
 def measure(server: Server, work: Callable[[], None]) -> Figures:
@@ -104,10 +121,13 @@ def ping_ms(server: Server, connection: socket.socket) -> float:
     return waiting_ms - began_ms
 
 
-def events(server: Server, command: tuple[str, ...], count: int) -> Iterator[tuple[str, Callable[[], None]]]:
+def fills(server: Server, count: int) -> dict[str, Callable[[], None]]:
     ask(server.port, "XGROUP", "CREATE", "log", "g", 0, "MKSTREAM")
-    for event, (divisor, line) in FILLS.items():
-        yield event, partial(send, server, count // divisor, line)
+    return {name: partial(send, server, count // divisor, line) for name, (divisor, line) in FILLS.items()}
+
+
+def events(server: Server, command: tuple[str, ...], count: int) -> Iterator[tuple[str, Callable[[], None]]]:
+    yield from fills(server, count).items()
     yield "BGSAVE", partial(save, server.port)
     with started(command) as replica:
         yield "A full sync", partial(sync, replica.port, server.port)

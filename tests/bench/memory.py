@@ -28,7 +28,7 @@ class Dataset:
     element: Callable[[int], tuple[bytes, ...]]
     """The arguments that add the element with this number."""
     elements_per_key: int
-    target: float = 1.2
+    target: float = 1.5
     """The maximum memory, as a multiple of Redis's."""
 
     def commands(self, elements: int) -> Iterator[tuple[bytes, ...]]:

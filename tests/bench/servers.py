@@ -8,7 +8,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -79,6 +79,10 @@ def started(
         try:
             _wait_until_ready(port, process, patience)
             yield Server(port, process.pid)
+        except ConnectionError as error:
+            with suppress(subprocess.TimeoutExpired):
+                error.add_note(f"{' '.join(command)} has exited with {process.wait(1)}")
+            raise
         finally:
             process.terminate()
             try:
