@@ -30,6 +30,8 @@ class Operator:
     def __init__(self, world: World, rng: Random) -> None:
         self._world, self._rng, self._options = world, rng, world.options
         self.scripts = Scripts(world)
+        self.outdated_slots: list[int] = []
+        """Those that it has moved key by key after the snapshots to which their shard has gone back."""
         self._moving: set[int] = set()
         self._resetting: set[Node] = set()
         self.moved: set[Node] = set()

@@ -6,7 +6,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import Layout
-from tests.sim.checkers.datasets import info_of
+from tests.sim.checkers.datasets import database_of, info_of, owns
 from tests.sim.nodes.node import Node
 from tests.sim.operator import Operator
 
@@ -86,9 +86,21 @@ class Provider(Operator):
                 needed = max(needed, max(layout.shards, node.view.size) * (1 + layout.replicas))
         self._provide(needed)
 
+    def _trim_outdated_slots(self) -> None:
+        for slot in self.outdated_slots:
+            for node in self._responsive():
+                if (
+                    node.view.myself.slot_count
+                    and database_of(node).count_in_slot(slot)
+                    and not owns(node, slot)
+                ):
+                    self._world.counts["outdated slots trimmed"] += 1
+                    self.scripts.send(node, "TRIMSLOTS", "RANGES", 1, slot, slot)
+
     def tidy_up(self) -> None:
-        """The manual leaves these to an operator: a lost last copy, and a primary that missed its drain."""
+        """The manual leaves these to an operator: a lost last copy, a missed drain, and outdated keys."""
         self.supply()
+        self._trim_outdated_slots()
         for node in self._responsive():
             replicas = {each.id for each in node.view.myself.replicas}
             if node.view.spares_replicas and replicas - {each.id for each in self._world.nodes}:

@@ -324,3 +324,28 @@ def test_a_power_failure_brings_no_migrated_key_back_to_a_replica():
     replica.start()
     cluster.run(100)
     assert not len(replica.server.keyspace)
+
+
+def test_a_successor_keeps_but_does_not_serve_the_moved_keys_of_its_old_snapshot():
+    cluster = Cluster(0, (1, 0), save=((3600, 1),))
+    (source, replica), (target,) = cluster.shards
+    cluster.run(500)
+    assert cluster.ask_all(source, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.ask(replica, "SAVE")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
+    assert cluster.ask(source, "MIGRATE", *target.address[:2], KEY, 0, 1000) == "OK"
+    for node in (target, source):
+        cluster.ask(node, "CLUSTER", "SETSLOT", 0, "NODE", target.id)
+    cluster.ask(target, "SET", KEY, "new")
+    cluster.run(2000)
+    source.kill()
+    replica.kill()
+    replica.start()
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run(5000)
+    assert len(replica.server.keyspace) == 1
+    assert "MOVED" in str(cluster.ask_all(replica, [("GET", KEY)]))
+    cluster.ask(replica, "TRIMSLOTS", "RANGES", 1, 0, 0)
+    cluster.run(200)
+    assert not len(replica.server.keyspace) and cluster.ask(target, "GET", KEY) == "new"
