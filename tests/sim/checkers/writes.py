@@ -147,8 +147,12 @@ class WritesSurvive(Checker):
             if dropped:
                 self._gaps.append(Gap(node, bool(cause), self.world.scheduler.now, set(dropped), {}))
             if cause and dropped:
-                dropped = dropped.difference(*map(appends_of, lineages.rivals_of(node)))
+                dropped = dropped.difference(*map(self._may_hold, lineages.rivals_of(node)))
                 self._excused[lineages.of(node)] |= dict.fromkeys(dropped, cause)
+
+    def _may_hold(self, node: Node) -> set[Append]:
+        """A dead node keeps its last server object, but has nothing once its files are erased."""
+        return appends_of(node) if node.is_alive else self._former.get(node, set())
 
     # --- migrations --------------------------------------------------------------------------------
 
