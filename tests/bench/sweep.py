@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import hiredis
 
-from shoal.node.commands.native.handlers import HANDLERS
+from shoal.node import implementation
 from tests.bench.load import own_cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, geometric_means, parse_options
 from tests.bench.servers import (
@@ -69,6 +69,11 @@ class Group(NamedTuple):
 
 
 def first_cases_of_compiled_commands() -> list[str]:
+    """Return one case for each command that has a compiled handler. Pure Python has none."""
+    if not implementation.IS_COMPILED:
+        return []
+    from shoal.node.commands.native.handlers import HANDLERS
+
     first: dict[str, str] = {}
     for name, text in CASES.items():
         for case in () if name in WITHOUT_KEYS else cases_in(text):
