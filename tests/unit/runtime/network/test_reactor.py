@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import socket
 import struct
 import time
@@ -26,6 +25,7 @@ from shoal.node.server.jobs import stepping
 from shoal.node.server.server import Server
 from shoal.node.server.state.session import CREDIT_BYTES
 from shoal.type_kit.nodes import Node
+from tests.unit.garbage import ids_of_old_objects
 from tests.unit.server.client import Client
 
 builtin_commands.load()
@@ -373,8 +373,7 @@ async def test_a_turn_that_creates_many_containers_ends_with_a_collection(
     commands = b"".join(b"XADD s:%d 1 f v\r\n" % number for number in range(2 * END_OF_TURN_THRESHOLD))
     await client.send_all(commands)
     await receive_exactly(client, len(b"$3\r\n1-0\r\n") * 2 * END_OF_TURN_THRESHOLD)
-    oldest = set(map(id, gc.get_objects(generation=2)))
-    assert id(reactor.server.keyspace.databases[0].stored(b"s:1")) in oldest
+    assert id(reactor.server.keyspace.databases[0].stored(b"s:1")) in ids_of_old_objects()
 
 
 async def test_little_is_read_from_a_paused_client_before_it_authenticates(

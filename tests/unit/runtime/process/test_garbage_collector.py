@@ -8,10 +8,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.node.runtime.process.garbage_collector import NEVER, collect_young, tune_collector
+from shoal.node.runtime.process.garbage_collector import (
+    IS_INCREMENTAL,
+    MID_TURN_THRESHOLD,
+    NEVER,
+    collect_young,
+    tune_collector,
+)
+from tests.unit.garbage import ids_of_old_objects
 
 pytestmark = pytest.mark.usefixtures("_collector_restored")
-OLDEST = 2
 
 
 @pytest.fixture
@@ -22,6 +28,7 @@ def _collector_restored() -> Iterator[None]:
     gc.unfreeze()
 
 
+@pytest.mark.skipif(IS_INCREMENTAL, reason="this collector runs only at the end of a turn")
 def test_only_the_young_generations_are_collected() -> None:
     tune_collector()
     youngest, middle, oldest = gc.get_threshold()
@@ -46,7 +53,22 @@ def test_new_containers_are_scanned_once() -> None:
     gone = weakref.ref(Cycle())
     collect_young()
     assert gone() is None
-    oldest = set(map(id, gc.get_objects(OLDEST)))
-    assert oldest.issuperset(map(id, kept))
-    young = set(map(id, gc.get_objects(0) + gc.get_objects(1)))
-    assert young.isdisjoint(map(id, kept))
+    assert ids_of_old_objects().issuperset(map(id, kept))
+
+
+@pytest.mark.parametrize("ends_turns", [True, False], ids=["end of turn", "automatic"])
+def test_only_a_full_collection_scans_old_objects(ends_turns: bool) -> None:
+    """An old cycle is the probe: a collection that scanned it would free it."""
+    tune_collector()
+    cycle = Cycle()
+    old = weakref.ref(cycle)
+    gc.collect()
+    del cycle
+    kept: list[list[int]] = []
+    for _ in range(10):
+        kept += [[] for _ in range(MID_TURN_THRESHOLD)]
+        if ends_turns:
+            collect_young()
+    assert old() is not None
+    gc.collect()
+    assert old() is None
