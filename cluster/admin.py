@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 
 from shoal.cluster.durable import followers
-from shoal.cluster.effects import AnswerAdmin, Level
+from shoal.cluster.effects import RESTARTED_EMPTY, AnswerAdmin, Level
 from shoal.cluster.events import (
     AddSlots,
     AdminRequest,
@@ -46,8 +46,6 @@ from shoal.cluster.voters import agreement
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()
 _TAKEOVER = Failover(FailoverMode.TAKEOVER)
-
-RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
 
 
 def handle(context: Context, request: AdminRequest) -> AnswerAdmin:

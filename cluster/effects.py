@@ -8,10 +8,16 @@ may interrupt the list at any point.
 from __future__ import annotations
 
 from enum import Enum
+from typing import TYPE_CHECKING
 
-from shoal.cluster.bus.messages import Message
 from shoal.cluster.events import SetSlot
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.cluster.bus.messages import Message
+
+RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
+"""The error with which such a node refuses to change or list its slots."""
 
 
 @dataclass(frozen=True, slots=True)

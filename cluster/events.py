@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from enum import Enum
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from shoal.cluster.bus.messages import Message
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.markers import Keeping, Marker
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.cluster.bus.messages import Message
 
 
 @dataclass(frozen=True, slots=True)

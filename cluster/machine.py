@@ -73,7 +73,7 @@ from shoal.cluster.failover import (
 from shoal.cluster.layout import calls, joining, returning, rollouts, specs, upkeep
 from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
-from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import Handoff
@@ -81,7 +81,7 @@ from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
-from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
+from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import LayoutPlan
 from shoal.cluster.state.view import ClusterView, Node
@@ -226,6 +226,25 @@ class ClusterMachine:
     def must_wait(self, request: SetSlot, now_ms: int) -> bool:
         """Whether it is too early for this request. The caller asks again later."""
         return setslot.must_wait(self._context, request, now_ms)
+
+    @property
+    def is_outside(self) -> bool:
+        """Whether this node is meant for the cluster behind its seeds, and is not in it."""
+        return cluster_state.is_outside(self.view, self.settings)
+
+    @property
+    def reaches_keepers(self) -> bool:
+        """Whether a majority of the cluster record's keepers answers."""
+        return not keepers.why_no_majority(self.view)
+
+    @property
+    def hidden_slots(self) -> int:
+        """The slots whose keys are here only as the copy of a migration."""
+        return handoffs.hidden_slots(self.view)
+
+    def primary_or_placeholder(self, ip: str, port: int) -> Node:
+        """Our primary, or a node without an ID at this address if the view has lost it."""
+        return self.view.myself.primary or Node("", ip=ip, tcp_port=port)
 
     def may_claim(self, handoff: Handoff) -> bool:
         """Whether this node may take the slots of a handoff now: as its target, or back from a lost one."""

@@ -10,11 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from enum import Enum
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import ClusterView, Node
 
 
 class RoutingSettings(Protocol):

@@ -6,6 +6,7 @@ import os
 from functools import cache
 from importlib import import_module
 
+from shoal.node.commands.lazy_functions import LazyFunction
 from shoal.node.commands.registry import COMMANDS, PLUG_IN_NAMES, PLUG_INS, is_from
 from shoal.node.dataset.types.module_values import DATA_CLASSES, LAZY_TYPES, VALUE_CLASSES
 from shoal.node.modules import BUILT_IN
@@ -13,8 +14,8 @@ from shoal.node.server.config.extensions import INFO_FUNCTIONS
 
 PACKAGES = ("shoal.node.commands", "shoal.node.server.commands")
 MODULES = tuple(f"shoal.node.modules.{name}" for name in BUILT_IN)
-_DECLARATIONS = "declarations.py"
-"""A package with this file loads its other modules on first use."""
+_DECLARATIONS = frozenset({"declarations", "declarations.py"})
+"""A package with such a module loads its other modules on first use."""
 
 
 @cache
@@ -26,6 +27,14 @@ def load() -> None:
         import_module(f"{package}.declarations")
         listed = PLUG_IN_NAMES[package]
         PLUG_INS[listed] = PLUG_INS.pop(listed)  # the order must not depend on what was imported before
+
+
+def import_handlers(package: str) -> None:
+    """Import the lazy handlers of a package now, so that no command has to."""
+    for parent in COMMANDS.values():
+        for spec in (parent, *parent.subcommands.values()):
+            if isinstance(spec.handler, LazyFunction) and is_from(spec, package):
+                spec.handler.imported()
 
 
 def yield_to_plug_ins() -> None:
@@ -53,7 +62,7 @@ def _remove(package: str) -> None:
 def _import_all(name: str) -> None:
     for directory in getattr(import_module(name), "__path__", []):
         files = sorted(os.listdir(directory))  # much faster than `pkgutil`
-        for file in [_DECLARATIONS] if _DECLARATIONS in files else files:
+        for file in _DECLARATIONS.intersection(files) or files:
             child = file.removesuffix(".py")
             is_module = child != file or os.path.exists(f"{directory}/{file}/__init__.py")
             # `native` declares no commands, and may not be built.

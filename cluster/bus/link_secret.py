@@ -22,7 +22,7 @@ from __future__ import annotations
 import hmac
 from struct import Struct
 
-from shoal.cluster.bus.wire import FramingError
+from shoal.cluster.bus.errors import FramingError
 
 GREETING = b"SHb1"
 NONCE_BYTES = 32

@@ -16,6 +16,7 @@ from functools import lru_cache
 from struct import Struct
 from typing import Final
 
+from shoal.cluster.bus.errors import FramingError
 from shoal.cluster.bus.extensions import (
     CACHED_TEXTS,
     MalformedPacket,
@@ -80,10 +81,6 @@ _IS_SHARDED = {MessageType.PUBLISH | LIGHT_TYPE_BIT: False, MessageType.PUBLISHS
 _EXT_DATA = int(MessageFlag.EXT_DATA)
 _KNOWN_NODE_FLAGS = int(~NodeFlag(0))
 _KNOWN_MESSAGE_FLAGS = int(~MessageFlag(0))
-
-
-class FramingError(Exception):
-    """The packet boundaries are lost, so the link must be closed."""
 
 
 def encode(message: Message) -> bytes:

@@ -17,7 +17,8 @@ from itertools import chain
 
 from shoal.cluster.layout import removal, resizing, spreading, staffing
 from shoal.cluster.layout.inventory import NO_OWNER, Inventory
-from shoal.cluster.state.upkeep import IF_GONE, LayoutPlan, Step
+from shoal.cluster.settings import IF_GONE
+from shoal.cluster.state.upkeep import LayoutPlan, Step
 
 
 def plan(inventory: Inventory) -> LayoutPlan:

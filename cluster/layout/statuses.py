@@ -8,11 +8,12 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.failover import cluster_state, empty_restart
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
+from shoal.cluster.settings import IF_GONE
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.upkeep import IF_GONE, MODULE_ID, Status
+from shoal.cluster.state.upkeep import MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 

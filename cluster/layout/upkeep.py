@@ -17,12 +17,13 @@ from shoal.cluster.layout import (
     statuses,
 )
 from shoal.cluster.membership import gossip
+from shoal.cluster.settings import IF_GONE
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import IF_GONE, MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
+from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
 from shoal.cluster.voters import keepers
 
 SETTLE_MS = 200

@@ -13,9 +13,10 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.durable import followers
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import REPEAT_MS
+from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, MODULE_ID, MessageKind, Report
+from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind, Report
 from shoal.cluster.state.view import Link, Node
 
 

@@ -50,6 +50,12 @@ class SavedConfig(Variables):
     )
     outdated: frozenset[str] = ids("outdatedReplicas", before="recent_offset")
 
+    @property
+    def is_replica(self) -> bool:
+        """Whether the node that saved this was a replica."""
+        mine = NodeFlag.MYSELF | NodeFlag.REPLICA
+        return any(node.flags & mine == mine for node in self.nodes)
+
 
 def saved_config(view: ClusterView) -> SavedConfig:
     """Return the state to save. Nodes in handshake are left out, because their ids are temporary."""

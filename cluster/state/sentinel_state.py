@@ -13,7 +13,6 @@ from shoal.support.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalSnt")
 """These facts travel as MODULE messages, which other servers and earlier releases ignore."""
-DEFAULT_PRIORITY = 100
 
 
 class MessageKind(IntEnum):

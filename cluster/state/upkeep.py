@@ -14,7 +14,6 @@ MODULE_ID = int.from_bytes(b"ShoalUpk")
 MAX_TEXT_LENGTH = 300
 IS_BUSY = "is in a migration or a failover"
 """The end of an obstacle that the tool recognizes."""
-IF_GONE = "If the absent nodes are gone for good, run shoal fix --fix-with-unreachable-primaries"
 
 
 class Status(NamedTuple):

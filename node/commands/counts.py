@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.dataset.algorithms.numbers import INT64_MAX, require_integer
+from shoal.node.dataset.algorithms.numbers import INT64_MAX, parse_integer, require_integer
 from shoal.node.resp.replies import CommandError
 
 NOT_POSITIVE = "ERR value is out of range, must be positive"
@@ -68,3 +69,10 @@ def parse_intersection_limit(numkeys: bytes, rest: tuple[bytes, ...]) -> tuple[t
             raise CommandError(SYNTAX_ERROR)
         limit = require_count(options[position + 1], "ERR LIMIT can't be negative")
     return rest[:size], limit
+
+
+def parse_slot(text: bytes) -> int:
+    number = parse_integer(text)
+    if number is None or not 0 <= number < SLOT_COUNT:
+        raise CommandError("ERR Invalid or out of range slot")
+    return number

@@ -3,6 +3,7 @@
 - `main.py` and `startup.py` start `shoal-server`. Read them, then `node.py`, which performs the effects.
 - `launcher.py` forks several nodes for a local cluster.
 - `embedded.py`, `embedded_clock.py` and `embedded_resets.py` serve the owner of an embedded node.
+- `cluster_node.py` extends `node.py` for cluster mode. A standalone node does not import it.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
 - `migration_driver.py` runs atomic slot migrations.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
@@ -10,6 +11,6 @@
 - `system.py` has the clocks, tasks and outbound connections, so that the simulator can pass in its own.
 - `network/`, `disk/` and `process/` hold the sockets, the files and the process-wide services.
 
-May import all of `node` and `cluster`. Only `startup.py` imports `node.py`; other modules get the parts
-that they need.
+May import all of `node` and `cluster`. Only `startup.py` and `cluster_node.py` import `node.py`; other
+modules get the parts that they need.
 """

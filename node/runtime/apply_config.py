@@ -1,7 +1,7 @@
 """Where CONFIG SET takes effect for directives that need a socket, a file or the process.
 
 Hooks run in the order of registration, after those in `node/server/apply_config.py`. A directive that is read
-on every use, such as `timeout` or `dbfilename`, needs no hook.
+on every use, such as `timeout` or `dbfilename`, needs no hook. Those of the bus are in `cluster_node.py`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from contextlib import suppress
 
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.network.client_listeners import ClientListeners
-from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.sockets import ListeningFailed
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.process import working_directory
@@ -39,24 +38,19 @@ def register_process_hooks(config: Config, crash_report: CrashReport) -> None:
 
 
 def register_node_hooks(
-    server: Server, log: Log, aof: AppendOnlyFile, listeners: ClientListeners, bus: Bus, oom_score: OomScore
+    server: Server, log: Log, aof: AppendOnlyFile, listeners: ClientListeners, oom_score: OomScore
 ) -> None:
-    """Configure the bus and the OOM score, and register the hooks of a running node."""
+    """Configure the OOM score, and register the hooks of a running node."""
     config = server.config
 
     def apply_log_format() -> None:
         log.set_format(config.log_format, config.log_timestamp_format)
-
-    def apply_bus() -> None:
-        bus.send_buffer_limit = config.cluster_link_sendbuf_limit
-        bus.source_ip = config.bind_source_addr
 
     def apply_oom_score() -> None:
         oom_score.apply_config(is_primary=server.is_primary)
 
     with suppress(DirectiveError):  # already logged
         apply_oom_score()
-    apply_bus()
 
     config.on_change(["appendonly"], aof.apply_config)
     config.on_change(["aof-disable-auto-gc"], aof.delete_history)
@@ -70,11 +64,10 @@ def register_node_hooks(
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
     config.on_change(["tcp-keepalive"], listeners.apply_keepalive)
     config.on_change(["maxclients"], lambda: _apply_maxclients(config))
-    config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], apply_bus)
     config.on_change(["oom-score-adj", "oom-score-adj-values"], apply_oom_score)
 
 
-def register_tls_hooks(server: Server, log: Log, certificates: Certificates, bus: Bus) -> None:
+def register_tls_hooks(server: Server, log: Log, certificates: Certificates) -> None:
     """Register these last: old certificate files may be gone, so a reload cannot be undone."""
     config, bus_port = server.config, bus_port_of(server.config)
 
@@ -89,7 +82,6 @@ def register_tls_hooks(server: Server, log: Log, certificates: Certificates, bus
             raise DirectiveError(TLS_FAILED) from None
 
     config.on_change([name for name in DIRECTIVES if name.startswith("tls-")] + [PLAIN_TLS_PORT], apply_tls)
-    config.on_change(["tls-cluster", "cluster-secret"], bus.drop_links)
     config.on_change(["tls-replication"], lambda: _apply_tls_replication(server))
 
 

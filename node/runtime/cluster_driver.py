@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Mapping
 
 from shoal.cluster.events import Event, MessageReceived, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.network.cluster_bus import Bus, BusLink, let_links_read
+from shoal.node.runtime.network.cluster_bus import Bus, BusLink
 from shoal.node.runtime.network.heartbeat import Heartbeat
-from shoal.node.runtime.system import SYSTEM, System
+from shoal.node.runtime.system import SYSTEM, System, let_links_read
 from shoal.node.server.server import Server
 
 LATE_SECONDS = 0.1

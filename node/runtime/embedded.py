@@ -17,7 +17,7 @@ import json
 import os
 import select
 import socket
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -26,14 +26,12 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.embedded_clock import EmbeddedClock
 from shoal.node.runtime.embedded_resets import Resets
 from shoal.node.runtime.network import dial
-from shoal.node.runtime.network.cluster_bus import let_links_read
-from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.system import let_links_read
 from shoal.node.server.server import Server
 from shoal.support.own_connections import declare_own
 
@@ -80,20 +78,20 @@ class ControlChannel:
         self,
         server: Server,
         reactor: Reactor,
-        cluster: ClusterDriver,
+        cut_members: Callable[[Collection[str]], None],
         primary: PrimaryConnection,
-        plain_links: PlainLinks,
         shared_port: SharedPort | None,
         clock: EmbeddedClock,
     ) -> None:
         self._server = server
         self._reactor = reactor
-        self._cluster = cluster
+        self._cut_members = cut_members
         self._primary = primary
         self._group: Path | None = None
         self._rules: Rules | None = None
         self._shared_port = shared_port
-        self._plain_links, self._clock, self._resets = plain_links, clock, Resets(reactor)
+        self._clock = clock
+        self._resets = Resets(reactor)
 
     async def run(self) -> None:
         """Serve the owner. A pause is a blocking read: after SIGSTOP, the node could not exit by itself."""
@@ -130,8 +128,7 @@ class ControlChannel:
             self._reactor.finish_turn()
 
     def _partition(self, ports: Mapping[str, int]) -> None:
-        self._cluster.simulate_partition(ports)
-        self._plain_links.simulate_partition(ports)
+        self._cut_members(ports)
         self._primary.unreachable_ports = set(ports.values())
         link = self._server.replication.primary_link
         if link is not None and link.port in ports.values():

@@ -41,11 +41,13 @@ def launch(requests: list[LaunchRequest]) -> None:
 
 
 def preload() -> None:
-    """Do the part of a node's startup that does not depend on its configuration."""
+    """Do the part of a cluster node's startup that does not depend on its configuration."""
     main.import_node()
     from shoal.node.runtime.process import installation
+    from shoal.node.runtime.startup import import_cluster_mode
     from shoal.node.server.acl.catalog import current_catalog
 
+    import_cluster_mode()
     current_catalog()
     installation.hold()
 

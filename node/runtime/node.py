@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -27,30 +27,15 @@ from shoal.cluster.effects import (
     TopologyChanged,
 )
 from shoal.cluster.events import PublishToCluster
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
-from shoal.node.runtime.cluster_driver import ClusterDriver
 from shoal.node.runtime.disk.aof import AppendOnlyFile
-from shoal.node.runtime.disk.aof_loader import LoadingFailed
-from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.kept_copies import KeptCopies
 from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
-from shoal.node.runtime.disk.nodes_file import NodesFile
-from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
-from shoal.node.runtime.disk.shared_file import SharedFile
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
-from shoal.node.runtime.migration_driver import MigrationDriver
-from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.client_listeners import ClientListeners
-from shoal.node.runtime.network.cluster_bus import Bus
-from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
-from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
-from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
@@ -67,8 +52,6 @@ from shoal.node.runtime.process.trimming import Trimmer
 from shoal.node.runtime.rest import Rest
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
-from shoal.node.server.cluster.settings import apply_config
-from shoal.node.server.cluster.single_shard.sentinel_view import recall_shard
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
@@ -103,6 +86,13 @@ from shoal.node.server.state.effects import (
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
+    from shoal.cluster.state.saved import SavedConfig
+    from shoal.node.runtime.cluster_driver import ClusterDriver
+    from shoal.node.runtime.disk.boot_note import BootNote
+    from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
+    from shoal.node.runtime.migration_driver import MigrationDriver
+    from shoal.node.runtime.network.cluster_bus import Bus
+    from shoal.node.runtime.network.plain_links import PlainLinks
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 CRON_SECONDS = 0.1
@@ -113,28 +103,29 @@ ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster})
 
 
 class NodeRuntime:
-    """Owns the tasks of one server process."""
+    """Owns the tasks of one server process. A cluster node runs the subclass in `cluster_node.py`."""
 
     reactor: Reactor
     migrations: MigrateConnections
-    migration_driver: MigrationDriver
-    bus: Bus
     primary_connection: PrimaryConnection
-    plain_links: PlainLinks
     nursery: trio.Nursery
+
+    # Only a cluster node has these parts, and the effects that they perform.
+    bus: Bus
+    cluster_driver: ClusterDriver
+    migration_driver: MigrationDriver
+    plain_links: PlainLinks
 
     def __init__(
         self,
         server: Server,
         log: Log,
-        nodes_file: NodesFile | None,
         append_only: AppendOnlyFile,
         system: System = SYSTEM,
     ) -> None:
         self.server = server
         self.system = system
         self.log = log
-        self.nodes_file = nodes_file
         self.append_only = append_only
         self.aof_appender = append_only.appender
         self.snapshots = RdbSaver(server, log, append_only.directory.disk)
@@ -143,11 +134,9 @@ class NodeRuntime:
         )
         self.kept_copies = KeptCopies(server, log, append_only.directory.disk, self._start_task)
         self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
-        self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
         self.rest = Rest(server, system, self._has_periodic_work, self._end_rest)
-        self.cluster_driver.on_resting_tick = self._share_tick
         self._cron_wanted, self._last_cron_ms = self.system.Event(), 0
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
@@ -167,22 +156,17 @@ class NodeRuntime:
 
             exit_with_owner()
         self.server.begin_loading()
-        recall_shard(self.server.context, saved)
         async with trio.open_nursery() as unguarded:
             self.nursery = nursery = cast(trio.Nursery, GuardedNursery(unguarded, self.server.context.stop))
             self.reactor = Reactor(self.server, self, nursery)
             owner_clock = EmbeddedClock(self.reactor) if is_embedded else None
-            self.bus = Bus(self.cluster_driver, nursery, BusGuard(self.server.config, certificates, self.log))
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
             self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
-            self.primary_connection.awaits_save = self._awaits_save
-            self.plain_links = PlainLinks(self.reactor, certificates)
-            self.server.link_buffer = self.bus.link_buffer
             self.append_only.run_with(nursery.start_soon)
             tls = TlsClients(self.reactor, certificates, self.log)
             listeners = ClientListeners(self.reactor, sockets, tls)
-            register_node_hooks(self.server, self.log, self.append_only, listeners, self.bus, self.oom_score)
-            register_tls_hooks(self.server, self.log, certificates, self.bus)
+            register_node_hooks(self.server, self.log, self.append_only, listeners, self.oom_score)
+            register_tls_hooks(self.server, self.log, certificates)
             nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
@@ -192,25 +176,29 @@ class NodeRuntime:
                 self._serve_http(sockets.http)
             self.log.notice("Server initialized")
             systemd.report(self.server.config.supervised, systemd.LOADING)
-            self._start_shared_state()
+            self._before_loading(certificates, saved)
             shared_port = await self._share_port(tls)
             await load_at_startup(self.server, self.log, self.append_only, saved)
-            if self.nodes_file is not None:
-                machine = self._join_cluster(saved, sockets.bus)
-                nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.rest)
-                self.migration_driver = MigrationDriver(
-                    self.server, self.finish_turn, nursery, certificates, self.append_only.appender
-                )
-            elif self.server.config.replicaof is not None:
-                self.server.follow_primary(*self.server.config.replicaof)
+            self._after_loading(sockets, certificates, saved)
             self.server.end_loading()
             for kind in sockets.kinds:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
             if owner_clock is not None:
-                links = self.cluster_driver, self.primary_connection, self.plain_links
+                links = self._simulate_partition, self.primary_connection
                 await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
         return self.exit_status
+
+    def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
+        """Start what the first client and loading depend on. A standalone node has nothing of that kind."""
+
+    def _after_loading(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> None:
+        """Connect to the other nodes."""
+        if self.server.config.replicaof is not None:
+            self.server.follow_primary(*self.server.config.replicaof)
+
+    def _simulate_partition(self, node_ids: Collection[str]) -> None:
+        """Cut the links to these members of the cluster. A standalone node has none."""
 
     async def _share_port(self, tls: TlsClients) -> SharedPort | None:
         if (request := sharing_request()) is None:
@@ -227,51 +215,6 @@ class NodeRuntime:
         http = build_http_server(self.server, self.log)
         for sock in listening:
             self.nursery.start_soon(http.serve, sock)
-
-    def _start_shared_state(self) -> None:
-        """Its users and directives apply from the first client on, and to loading. Raises LoadingFailed."""
-        if self.nodes_file is not None:
-            shared = self.server.shared_state
-            shared.store.file = SharedFile(self.nodes_file.path, self.append_only.directory.disk)
-            try:
-                shared.start()
-            except DirectiveError as error:
-                raise LoadingFailed(str(error)) from None
-
-    def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
-        """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
-        server = self.server
-        settings = apply_config(server.config, ClusterSettings())
-        cluster = server.join_cluster(settings, server.rng, saved, self.system.steady_ms())
-        assert self.nodes_file is not None
-        saves = NodesFileSaves(
-            cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
-        )
-        self.use_nodes_file_saves(saves)
-        self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
-        server.replication.markers.noted = self._boot_note.load()
-        cluster.data_loaded()
-        known = "No cluster configuration found" if saved is None else "Node configuration loaded"
-        self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
-        for sock in listening:
-            self.nursery.start_soon(accept_forever, sock, self.bus.accept)
-        self.nursery.start_soon(self.cluster_driver.run_ticks, self.bus, saves)
-        return cluster.machine
-
-    def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
-        """Write nodes.conf through `saves`, and make it durable before any data file."""
-        self.config_saves = saves
-        self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
-        saves.replace_data_files = self._replace_data_files
-
-    def _awaits_save(self) -> bool:
-        return self.config_saves is not None and self.config_saves.must_be_durable
-
-    def _replace_data_files(self) -> None:
-        if self.server.config.appendonly:
-            self.append_only.replace()
-        if not self.snapshots.replace():
-            raise OSError(f"{self.snapshots.path} must be replaced first")
 
     def finish_turn(self) -> None:
         """Finish a turn that started outside the reactor."""
@@ -415,7 +358,7 @@ class NodeRuntime:
 
     def _review_rest(self) -> None:
         self.rest.tick()
-        self.cluster_driver.is_resting = self.reactor.is_resting = self.rest.is_resting
+        self.reactor.is_resting = self.rest.is_resting
         if self.rest.is_resting and (link := self.server.replication.primary_link) and link.is_connected:
             self.system.update_clocks(self.server.keyspace)
             link.acknowledge()  # the next tick would be too late
@@ -424,13 +367,8 @@ class NodeRuntime:
         has_saves = bool(self._deferred_saves) or (self.config_saves is not None and self.config_saves.is_due)
         return has_saves or self.shutdown.has_begun or self.migrations.is_running
 
-    def _share_tick(self) -> None:
-        if self.system.steady_ms() - self._last_cron_ms >= 1000 * (RESTING_CRON_SECONDS - CRON_SECONDS):
-            self._wake_cron()
-
     def _end_rest(self) -> None:
         self.reactor.is_resting = False
-        self.cluster_driver.end_rest()
         self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:
@@ -474,6 +412,6 @@ class NodeRuntime:
         self.append_only.finish()
         if self.config_saves is not None:
             self.config_saves.save_now()
-        self.cluster_driver.stop_heartbeat()
+            self.cluster_driver.stop_heartbeat()
         self.log.warning("Shoal is now ready to exit, bye bye...")
         self.nursery.cancel_scope.cancel()

@@ -6,11 +6,13 @@ import os
 import secrets
 import signal
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from random import Random
 from time import perf_counter_ns
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -23,7 +25,6 @@ from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.config_files import RealFiles
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.runtime.host import RealHost
 from shoal.node.runtime.network.free_ports import choose_free_ports
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
@@ -47,6 +48,9 @@ from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.server import Server
 from shoal.node.server.state.command_table import CommandTable, RenamingError
 
+if TYPE_CHECKING:
+    from shoal.cluster.state.saved import SavedConfig
+
 
 def run(arguments: list[str]) -> int:
     """Read the configuration and run a node. Return the exit status."""
@@ -66,6 +70,8 @@ def serve(config: Config) -> int:
     # Closing a terminal sends SIGHUP, and so do many logrotate rules. Child processes ignore it too.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     builtin_commands.load()
+    if config.cluster_enabled:
+        import_cluster_mode()
     try:
         plug_ins.load(config.command_modules)
         builtin_commands.yield_to_plug_ins()
@@ -101,7 +107,7 @@ def serve(config: Config) -> int:
 
 def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int:
     """Open the sockets and files, load the data and serve."""
-    server, disk, nodes_file, saved = build_server(config, log), Disk(), None, None
+    server = build_server(config, log)
     _log_start(config, log)
     limit_clients(config, log)
     try:
@@ -112,21 +118,15 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
         certificates.load()
         server.acl.load_at_startup()
         sockets = cleanup.enter_context(closing(open_sockets(config)))
-        if config.cluster_enabled:
-            nodes_file = NodesFile(
-                Path(config.cluster_config_file).absolute(), disk, tls_cluster=config.tls_cluster
-            )
-            saved = nodes_file.load(log.warning)
-    except (DirectiveError, AclError, ListeningFailed, NodesFileError, OSError, ValueError) as error:
+        node, saved = _create_runtime(server, log)
+    except (DirectiveError, AclError, ListeningFailed, OSError, ValueError) as error:
         refuse_to_start(log, error)
         return 1
     if pidfile_path:
         cleanup.enter_context(pidfile(pidfile_path, log))
     title.set_title(config)
     tune_collector()
-    append_only = AppendOnlyFile(server, log, disk)
-    node = NodeRuntime(server, log, nodes_file, append_only)
-    stop = server.context.stop = FatalErrors(log, append_only.appender.write_postponed).stop
+    stop = server.context.stop = FatalErrors(log, node.append_only.appender.write_postponed).stop
     status, main = 1, partial(node.run, sockets, certificates, saved)
     try:
         status = trio.run(run_main_task, stop, main, strict_exception_groups=True)
@@ -137,6 +137,29 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     except* (LoadingFailed, RdbError) as failures:
         refuse_to_start(log, failures.exceptions[0])
     return status
+
+
+def import_cluster_mode() -> None:
+    """Import what a cluster node needs, so that no failover or migration waits for an import."""
+    import_module("shoal.node.runtime.cluster_node")
+    builtin_commands.import_handlers("shoal.node.server.commands.cluster_mode")
+    with suppress(ImportError):  # the first script reports it
+        import_module("shoal.node.scripting.interpreter")  # a new primary compiles the shared libraries
+
+
+def _create_runtime(server: Server, log: Log) -> tuple[NodeRuntime, SavedConfig | None]:
+    """Create the runtime, and read nodes.conf in cluster mode. Raises OSError or ValueError."""
+    config = server.config
+    disk = Disk()
+    append_only = AppendOnlyFile(server, log, disk)
+    if not config.cluster_enabled:
+        return NodeRuntime(server, log, append_only), None
+    from shoal.node.runtime.cluster_node import ClusterNodeRuntime
+    from shoal.node.runtime.disk.nodes_file import NodesFile
+
+    nodes_file = NodesFile(Path(config.cluster_config_file).absolute(), disk, tls_cluster=config.tls_cluster)
+    saved = nodes_file.load(log.warning)
+    return ClusterNodeRuntime(server, log, nodes_file, append_only), saved
 
 
 def _log_start(config: Config, log: Log) -> None:

@@ -71,3 +71,12 @@ class System:
 
 
 SYSTEM = System()
+
+
+async def let_links_read(system: System = SYSTEM) -> None:
+    """Return when every task whose socket is readable now has run.
+
+    One checkpoint is too few: trio wakes those tasks together with the caller, and runs them in any order.
+    """
+    await system.checkpoint()
+    await system.checkpoint()

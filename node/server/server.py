@@ -5,16 +5,12 @@ The package docstring explains how a runtime drives a `Server`. A command's path
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property, partial
 from random import Random
 from typing import TYPE_CHECKING, cast
 
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.reports import LinkBuffer
-from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
-from shoal.cluster.state.saved import SavedConfig
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.server.apply_config import (
@@ -31,17 +27,9 @@ from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.silent_entries import SilentEntries
 from shoal.node.server.clients.tracking import Tracking
-from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.imported_keys import ImportedKeys
-from shoal.node.server.cluster.layout_steps import LayoutSteps
-from shoal.node.server.cluster.loading_replicas import LoadingReplicas
 from shoal.node.server.cluster.migrate import KeysInFlight
-from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.scan_tickets import ScanTickets
-from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
-from shoal.node.server.cluster.shared_state.shared_state import SharedState
-from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.extensions import add_subscribers
 from shoal.node.server.dispatch import Dispatcher
@@ -62,9 +50,7 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
-from shoal.node.server.reasons import health_check
 from shoal.node.server.reasons.reporting import ReasonLog
-from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
@@ -104,12 +90,22 @@ else:
     from shoal.node.server.clients.pubsub import PubSub
 
 if TYPE_CHECKING:
+    from shoal.cluster.reports import LinkBuffer
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
+    from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+    from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
+    from shoal.node.server.cluster.shared_state.shared_state import SharedState
     from shoal.node.server.durable.durable_mode import DurableMode
     from shoal.node.server.plain.plain_port import PlainPort
 
 
 class Server:
     """One node without its I/O. The runtime and command handlers reach all parts through it."""
+
+    shared_state: SharedState
+    """Exists only with `cluster-enabled yes`."""
+    link_buffer: Callable[[int], LinkBuffer]
+    """Describes the send buffer of a bus link. Exists once the node has joined its cluster."""
 
     def __init__(
         self, config: Config, rng: Random, clock_ns: Callable[[], int], *, now_ms: int, run_id: str
@@ -124,8 +120,6 @@ class Server:
         self.slot_migrations: SlotMigrations | None = None
         self.shard_queries: ShardQueries | None = None
         self.durable: DurableMode | None = None
-        self.link_buffer: Callable[[int], LinkBuffer] = lambda link: LinkBuffer()
-        """Describes the send buffer of a bus link. The runtime sets it."""
         self.cron_is_paused = False
         """Set by DEBUG PAUSE-CRON, for tests."""
         self.table = CommandTable(config.renamed_commands)
@@ -134,17 +128,16 @@ class Server:
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
-        self.shared_state = SharedState(
-            context, self.acl, self.scripts.functions, self.propagation, self.blocked
-        )
+        if config.cluster_enabled:
+            self._create_shared_state()
         self.plain_ports: list[PlainPort] = []
         """Empty until the plain port opens."""
         self._reason_log = ReasonLog(self)
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
-        config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self._prepare_plain_port)
-        self._prepare_plain_port()
+        config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self.prepare_plain_port)
+        self.prepare_plain_port()
         register_monitoring_hooks(context, self.command_logs, self.timer)
         register_data_hooks(context, self.replication.stream, self.eviction, self.aof)
         register_client_hooks(
@@ -231,6 +224,14 @@ class Server:
         first = native or self.input
         self.receive, self.receive_all = first.receive, first.receive_all
 
+    def _create_shared_state(self) -> None:
+        """Create the one part of cluster mode that acts before loading. `cluster_wiring.py` adds the rest."""
+        from shoal.node.server.cluster.shared_state.shared_state import SharedState
+
+        self.shared_state = SharedState(
+            self.context, self.acl, self.scripts.functions, self.propagation, self.blocked
+        )
+
     def _step_down(self) -> None:
         if self.cluster is not None:
             self.scripts.step_down()
@@ -261,7 +262,7 @@ class Server:
         expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
         fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
-        libraries, plain = self.shared_state.libraries, self.plain_ports
+        plain = self.plain_ports
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -273,7 +274,7 @@ class Server:
             Job(eviction.make_room, eviction.due_ms, eviction.latest_ms, waits_for=SCRIPT),
             # A pause ends before the timeouts of the commands that it holds, or it would hold them again.
             Job(blocked.end_pauses, lambda: pause.next_end_ms if pause.until_ms else NEVER),
-            Job(libraries.match_records, lambda: NOW if libraries.is_due else NEVER, work=libraries.records),
+            *self._shared_state_jobs(),
             Job(pops.write_receipts, work=pops.unwritten_receipts, waits_for=PAUSE | LOADING),
             Job(self.pop_returns.run, self.pop_returns.due_ms, work=pops.abandoned, waits_for=SCRIPT),
             Job(replicas.advance, replicas.due_ms, replicas.latest_ms, work=replicas.stream.attached),
@@ -286,6 +287,11 @@ class Server:
             Job(self.stepping.run, work=self.stepping.sessions, waits_for=SCRIPT | LOADING),
             Job(self.input.run_left_over, work=self.runnable),
         ]
+
+    def _shared_state_jobs(self) -> Iterator[Job]:
+        if self.config.cluster_enabled:
+            shared = self.shared_state.libraries
+            yield Job(shared.match_records, lambda: NOW if shared.is_due else NEVER, work=shared.records)
 
     def begin_turn(self, now_ms: int, steady_ms: int | None = None) -> bool:
         """Set the time, and run the jobs that are due. Returns whether there were any.
@@ -358,7 +364,7 @@ class Server:
         self.replication.tick(steady_ms)
         self._reason_log.tick(steady_ms)
         if self.cluster is not None:
-            self._follow_cluster()
+            self.follow_cluster()
 
     def _replace_snapshot(self) -> None:
         """Abandon the snapshots in progress after the dataset was flushed."""
@@ -388,8 +394,8 @@ class Server:
             self.native_input.forward_to(self.acl, port.forwarding, port.is_simple)
         return port
 
-    def _prepare_plain_port(self) -> None:
-        """An import at the first client would stall the node, and fail if it has no descriptor left."""
+    def prepare_plain_port(self) -> None:
+        """Create the plain port if it is configured. An import at its first client could stall or fail."""
         if self.config.cluster_plain_port or self.config.cluster_plain_tls_port:
             self.plain_port.forwarding.follow_cluster()
 
@@ -397,7 +403,8 @@ class Server:
     def scan_tickets(self) -> ScanTickets:
         return ScanTickets(self.rng)
 
-    def _follow_cluster(self) -> None:
+    def follow_cluster(self) -> None:
+        """Update the parts that depend on the cluster's topology."""
         self.shared_state.follow_cluster()
         self.silent_entries.follow_cluster()
         for port in self.plain_ports:
@@ -500,7 +507,7 @@ class Server:
         self.dispatcher.reset_statistics()
         self.traffic.reset_statistics()
 
-    # --- role and cluster --------------------------------------------------------------------------
+    # --- role --------------------------------------------------------------------------------------
 
     @property
     def role_name(self) -> bytes:
@@ -514,62 +521,3 @@ class Server:
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from another node."""
         self.replication.follow_primary(host, port)
-
-    def join_cluster(
-        self, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
-    ) -> ClusterMode:
-        """Start the cluster state machine, from the contents of nodes.conf if there are any."""
-        data_shard = self.replication.provenance.recorded_shard
-        dataset = KeyCounts(self.keyspace, self.config)
-        machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
-        health = partial(health_check.check, [each for each in REASONS if each.health], self)
-        self.cluster = ClusterMode(
-            self.context,
-            machine,
-            self.replication,
-            self.propagation,
-            self.blocked_on_keys,
-            self.postponed,
-            self.pubsub,
-            health,
-            self.sentinel_pubsub,
-        )
-        self._create_slot_migrations(self.cluster)
-        self._apply_durable_mode()
-        self.cluster.on_durable_mode_changed = self._apply_durable_mode
-        return self.cluster
-
-    def _apply_durable_mode(self) -> None:
-        assert self.cluster is not None
-        if self.cluster.machine.terms is not None and self.durable is None:
-            from shoal.node.server.durable.durable_mode import DurableMode
-
-            self.durable = DurableMode(self.context, self.cluster, self.replication, self.blocked, self.aof)
-        elif self.cluster.machine.terms is None and self.durable is not None:
-            self.durable.turn_off()
-            self.durable = None
-
-    def _create_slot_migrations(self, cluster: ClusterMode) -> None:
-        context, propagation = self.context, self.propagation
-        journal = Journal(context, cluster, propagation, self.aof, self.replication.loaded_handoffs)
-        self.slot_migrations = SlotMigrations(
-            context,
-            cluster,
-            journal,
-            self.table,
-            self.replay,
-            propagation,
-            self.blocked_on_keys,
-            self.rdb,
-            self.eviction,
-            self.pop_log,
-        )
-        self.replication.on_acknowledged = self.slot_migrations.wake
-        links = self.slot_migrations.links
-        cluster.loading_replicas = LoadingReplicas(links)
-        cluster.trial_login = TrialLogin(context, links)
-        self.shard_queries = ShardQueries(context, cluster.view, links, self.table, self.blocked)
-        cluster.topology_watchers.append(self._follow_cluster)
-        self.shared_state.join(cluster.view, links)
-        cluster.take_layout_step = LayoutSteps(context, cluster, self.slot_migrations, self.shared_state).take
-        self._prepare_plain_port()  # its routes must not wait for the first tick

@@ -27,14 +27,14 @@ from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
 from shoal.node.server.clients.handing_back import return_backlog
 from shoal.node.server.clients.pubsub import PubSub
-from shoal.node.server.cluster.shard_queries.scope import Scope
-from shoal.node.server.cluster.shared_state.shared_state import SharedState
 from shoal.node.server.config.config import ChangeError
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
+    from shoal.node.server.cluster.shard_queries.scope import Scope
+    from shoal.node.server.cluster.shared_state.shared_state import SharedState
     from shoal.node.server.server import Server
 
 MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
@@ -96,7 +96,7 @@ class ServerSession(Session):
     @property
     def shared_state(self) -> SharedState | None:
         """Set if this client's changes of users and functions are for all nodes."""
-        return self.server.shared_state if self.server.shared_state.is_on and not self.is_replay else None
+        return self.server.shared_state if self.server.gates.shares_state and not self.is_replay else None
 
     @property
     def is_primary(self) -> bool:

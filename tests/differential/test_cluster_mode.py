@@ -11,6 +11,7 @@ import pytest
 from shoal.cluster.effects import TopologyChanged
 from shoal.cluster.events import Tick
 from shoal.cluster.settings import ClusterSettings
+from shoal.node.server.cluster_wiring import join_cluster
 from tests.differential import plain_mode
 from tests.differential.executor import real_redis
 from tests.differential.grammar import (
@@ -59,7 +60,7 @@ def without_odd_numbers(part: Part) -> Part:
 
 def serving_every_slot() -> Ours:
     ours = Ours(cluster_enabled=True)
-    cluster = ours.server.join_cluster(ClusterSettings(), Random(7), None, now_ms())
+    cluster = join_cluster(ours.server, ClusterSettings(), Random(7), None, now_ms())
     cluster.data_loaded()
     assert ours.ask(ALL_SLOTS) == b"+OK\r\n"
 

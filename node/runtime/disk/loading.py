@@ -8,9 +8,8 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from shoal.cluster.bus.messages import NodeFlag
-from shoal.cluster.state.saved import SavedConfig
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.resp.replies import OK, CommandError, Reply
@@ -27,6 +26,9 @@ from shoal.node.server.jobs.index_filling import fill_indexes
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import LoadSnapshot
 from shoal.node.server.state.session import Session
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.saved import SavedConfig
 
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
@@ -87,8 +89,7 @@ def starts_as_replica(config: Config, saved: SavedConfig | None) -> bool:
     """Whether nodes.conf, or `replicaof` outside a cluster, makes this node a replica."""
     if not config.cluster_enabled:
         return config.replicaof is not None
-    mine = NodeFlag.MYSELF | NodeFlag.REPLICA
-    return saved is not None and any(node.flags & mine == mine for node in saved.nodes)
+    return saved is not None and saved.is_replica
 
 
 def load_rdb(

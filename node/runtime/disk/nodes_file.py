@@ -22,7 +22,7 @@ ADVICE = (
 )
 
 
-class NodesFileError(Exception):
+class NodesFileError(ValueError):
     """The file is locked or invalid, and was left unchanged. The message gives the details."""
 
 

@@ -18,15 +18,15 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
+from shoal.cluster.bus.errors import FramingError
 from shoal.cluster.bus.messages import Message, is_light_publish
-from shoal.cluster.bus.wire import MAX_PACKET_BYTES, FramingError, PacketReader, encode
+from shoal.cluster.bus.wire import MAX_PACKET_BYTES, PacketReader, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
 from shoal.cluster.reports import LinkBuffer
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
-from shoal.node.runtime.system import SYSTEM, System
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.link_secret import LinkSigner
@@ -59,15 +59,6 @@ class BusHandler(Protocol):
 
     def count_link_over_limit(self) -> None:
         """Count a link that is dropped because its send buffer is full."""
-
-
-async def let_links_read(system: System = SYSTEM) -> None:
-    """Return when every task whose socket is readable now has run.
-
-    One checkpoint is too few: trio wakes those tasks together with the caller, and runs them in any order.
-    """
-    await system.checkpoint()
-    await system.checkpoint()
 
 
 class BusLink:

@@ -15,9 +15,9 @@ A failover can intervene. In these cases the keys stay on both nodes, and MIGRAT
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.view import Node
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -26,6 +26,9 @@ from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import MigrateKeys
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"

@@ -261,7 +261,8 @@ def acl_load(session: ServerSession) -> Reply:
     if shared := session.shared_state:
         return shared.change(session, partial(shared.configured.load_acl_file, users))
     session.server.acl.replace_all(users, session)
-    session.server.shared_state.configured.note_acl_file(users)
+    if session.server.config.cluster_enabled:
+        session.server.shared_state.configured.note_acl_file(users)
     return OK
 
 
@@ -284,7 +285,8 @@ def acl_save(session: ServerSession) -> Reply:
     except OSError as error:
         server.effects.append(LogLine(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
         raise CommandError(_CANNOT_SAVE) from None
-    server.shared_state.configured.note_acl_file(server.acl.users)
+    if server.config.cluster_enabled:
+        server.shared_state.configured.note_acl_file(server.acl.users)
     return OK
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.events import LayoutRewritten, LayoutSet
@@ -12,13 +13,15 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, block
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.cluster.shared_state.shared_state import SharedState
-from shoal.node.server.cluster.shared_state.store import Edit
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.config_rewrite import hints_about, rewritten
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
+
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.shared_state.shared_state import SharedState
+    from shoal.node.server.cluster.shared_state.store import Edit
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 
@@ -202,7 +205,8 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
     if server.cluster is not None and config.cluster_layout is not None:
         server.cluster.step(LayoutRewritten(config.cluster_layout))
-    server.shared_state.configured.note_rewrite(server.acl.users)
+    if config.cluster_enabled:
+        server.shared_state.configured.note_rewrite(server.acl.users)
     for hint in hints_about(text):
         server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:

@@ -10,13 +10,16 @@ and writes have resumed, cannot lose any of them.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from shoal.cluster.effects import Level
-from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.state.view import Node
-from shoal.cluster.voters import keepers
 from shoal.node.server.server import Server
 from shoal.node.server.writes.replica import Replica
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.cluster.machine import ClusterMachine
+    from shoal.cluster.state.view import Node
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +35,7 @@ class Handover:
         assert server.cluster is not None
         view, is_late = server.cluster.view, server.keyspace.steady_ms >= self.until_ms
         is_outgoing = view.myself.id in view.record.keepers.ids and not view.votes(view.myself)
-        is_awaited = is_outgoing and not keepers.why_no_majority(view)
+        is_awaited = is_outgoing and server.cluster.machine.reaches_keepers
         return not (server.is_primary or is_awaited) or is_late or not self.successor.connected
 
 

@@ -7,7 +7,6 @@ restarted pushes nothing before it knows that it still has its slots.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.jobs.timers import Timers
@@ -83,7 +82,7 @@ class PopReturns:
         cluster = self._context.cluster
         if home_slot is None or cluster is None:
             return False
-        return bool(hidden_slots(cluster.view) >> home_slot & 1)
+        return bool(cluster.hidden_slots >> home_slot & 1)
 
     def _drop(self, pop: Pop, reason: str) -> None:
         self._context.statistics.pops_dropped += len(pop.elements)

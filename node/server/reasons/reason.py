@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import StrEnum
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from shoal.cluster.events import HealthChanged
-from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.cluster.shared_state.shared_state import SharedState
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.gates import Gates
+
+if TYPE_CHECKING:
+    from shoal.cluster.events import HealthChanged
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
+    from shoal.node.server.cluster.shared_state.shared_state import SharedState
 
 
 class Parts(Protocol):

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from shoal.cluster.failover.cluster_state import is_outside
-from shoal.cluster.state.upkeep import IF_GONE
-from shoal.node.server.cluster.cluster_mode import ClusterMode
-from shoal.node.server.cluster.shared_state.peers import ANY_VERSION
+from shoal.cluster.settings import IF_GONE
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.reasons.reason import Parts
 from shoal.node.server.state.link_login import DENIED
 from shoal.node.server.state.link_proof import DIFFERENT
+
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
 
 _START_EMPTY = "move its folder aside and restart it"
 PEER_LOGIN = (
@@ -29,7 +30,7 @@ def in_cluster(text: Callable[[Parts, ClusterMode], str]) -> Callable[[Parts], s
 
 @in_cluster
 def outside(parts: Parts, cluster: ClusterMode) -> str:
-    if not is_outside(cluster.view, cluster.settings):
+    if not cluster.machine.is_outside:
         return ""
     obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.founding_obstacle
     return f"outside any cluster: {obstacle or 'it asks its seeds'}"
@@ -107,7 +108,7 @@ def rollout(parts: Parts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def cure_catching_up(parts: Parts, cluster: ClusterMode) -> str:
-    missing = parts.shared_state.peers.describe_missing(ANY_VERSION)
+    missing = parts.shared_state.peers.describe_missing()
     cure = "Give it their cluster-secret." if DIFFERENT in missing else PEER_LOGIN
     if DENIED in missing:
         cure += " If its password is the new one, add that on another node with ACL SETUSER."
@@ -117,7 +118,7 @@ def cure_catching_up(parts: Parts, cluster: ClusterMode) -> str:
 @in_cluster
 def not_sharing(parts: Parts, cluster: ClusterMode) -> str:
     """A node that is only down or slow catches up by itself."""
-    missing = parts.shared_state.peers.describe_missing(ANY_VERSION)
+    missing = parts.shared_state.peers.describe_missing()
     is_refused = DENIED in missing or "max number of clients" in missing
     return f"the last exchange of shared state has failed: {missing}" if is_refused else ""
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from shoal.cluster.events import (
     OpenSlotsCopied,
@@ -17,7 +18,9 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.view import Node
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 FIELD = b"cluster-slot-states"
 """The auxiliary RDB field. It has `5>id,` for a migrating slot and `6<id,` for an importing one."""

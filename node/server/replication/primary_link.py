@@ -6,10 +6,10 @@ A snapshot goes to `full_sync_receiver.py`, and the replication stream to `appli
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
 from shoal.node.persistence.errors import RdbError
 from shoal.node.replication.psync_client import (
     Continues,
@@ -47,6 +47,9 @@ from shoal.node.server.state.link_login import LinkLogin
 from shoal.node.server.state.link_proof import LinkProof, is_expelled
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 FIRST_RETRY_MS = 50
 MAX_RETRY_MS = 1000
@@ -188,7 +191,7 @@ class PrimaryLink:
         cluster = self._context.cluster
         if cluster is None or not cluster.view.myself.is_replica:
             return None
-        return cluster.view.myself.primary or Node("", ip=self.host, tcp_port=self.port)
+        return cluster.primary_or_placeholder(self.host, self.port)
 
     def _continue_proof(self, output: bytes) -> None:
         if self._proof.failure:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicaAhead
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.view import Node
 from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
 from shoal.node.replication.stream import (
     PING,
@@ -21,6 +21,9 @@ from shoal.node.server.state.link_proof import is_expelled, require_member
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replica import Replica, ReplicaState
 from shoal.node.server.writes.replication_stream import ReplicationStream
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 
 class PsyncServer:

@@ -8,12 +8,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from shoal.cluster.effects import Level, LogLine
-from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.state.history import Kind, Note
-from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
@@ -24,6 +22,10 @@ from shoal.node.server.state.host import Host, NoHost
 from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
+
+if TYPE_CHECKING:
+    from shoal.cluster.machine import ClusterMachine
+    from shoal.cluster.state.view import ClusterView
 
 STRANGER_LOG_INTERVAL_MS = 10_000
 MAX_WARNINGS, WARNING_MEMORY_MS = 256, 600_000

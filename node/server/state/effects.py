@@ -6,14 +6,16 @@ An effect's `waiting` client is blocked until the runtime replies to it.
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.cluster.effects import Effect
 from shoal.cluster.events import PublishToCluster
-from shoal.cluster.state.view import Node
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.server.state.session import Session
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,14 @@ forwarding, queries and shared state. Redis, Valkey and earlier releases must un
 
 from __future__ import annotations
 
-from shoal.cluster.state.view import Node
+from typing import TYPE_CHECKING
+
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_proof import LinkProof
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 DENIALS = ("NOAUTH ", "NOPERM ", "WRONGPASS ")
 DENIED = "refuses this node's masteruser and masterauth"

@@ -13,12 +13,16 @@ same node, and shows it to be that old. This knowledge is never saved, so no cop
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from shoal.cluster.bus.link_secret import NONCE_BYTES, LinkSigner
-from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.view import Node
 
 COMMAND, NONCE, TAG = b"LINK-PROOF", b"NONCE", b"TAG"
 MAX_REPLY_BYTES = 4096

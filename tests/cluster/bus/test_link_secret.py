@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
+from shoal.cluster.bus.errors import FramingError
 from shoal.cluster.bus.link_secret import MAX_FRAME_BYTES, LinkSigner
-from shoal.cluster.bus.wire import FramingError
 
 
 def link(secret: bytes = b"secret", greetings: bytes = b"greetings") -> tuple[LinkSigner, LinkSigner]:

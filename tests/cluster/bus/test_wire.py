@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from shoal.cluster.bus.errors import FramingError
 from shoal.cluster.bus.messages import (
     Extensions,
     Fail,
@@ -25,7 +26,7 @@ from shoal.cluster.bus.messages import (
     Unknown,
     Update,
 )
-from shoal.cluster.bus.wire import FramingError, MalformedPacket, PacketReader, decode, encode
+from shoal.cluster.bus.wire import MalformedPacket, PacketReader, decode, encode
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.strategies import messages, modules, publishes
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cli.errors import CliError
-from shoal.cluster.settings import Layout
-from shoal.cluster.state.upkeep import IF_GONE
+from shoal.cluster.settings import IF_GONE, Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_upkeep import obstacle, replica_of
 from tests.sim.nodes.cluster import Cluster, tag_of

@@ -5,9 +5,8 @@ from __future__ import annotations
 import hiredis
 import pytest
 
-from shoal.cluster.settings import Layout
+from shoal.cluster.settings import IF_GONE, Layout
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.upkeep import IF_GONE
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of

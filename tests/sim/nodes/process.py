@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.node import builtin_commands
+from shoal.node.runtime.cluster_node import ClusterNodeRuntime
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.loading import load_at_startup
@@ -20,7 +21,6 @@ from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import READABLE
-from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
@@ -201,7 +201,7 @@ class _Reactor(Reactor):
         return not (server.has_work_for_full_turn or server.outgoing)
 
 
-class _Runtime(NodeRuntime):
+class _Runtime(ClusterNodeRuntime):
     """The constructor and `start` do the work of `NodeRuntime.run`, without listeners, signals and TLS."""
 
     def __init__(self, process: Process) -> None:

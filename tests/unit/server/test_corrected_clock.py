@@ -7,6 +7,7 @@ import pytest
 from shoal.cluster.events import Tick
 from shoal.cluster.settings import ClusterSettings
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster_wiring import join_cluster
 from tests.unit.server.client import NOW_MS, World
 
 HOUR_MS = 3_600_000
@@ -77,7 +78,7 @@ def test_a_save_point_is_reached_when_its_seconds_have_passed(world, moved_ms):
 def test_bus_timers_are_unaffected_and_timestamps_follow_the_clock(moved_ms):
     world = World(cluster_enabled=True)
     server = world.server
-    server.join_cluster(ClusterSettings(), server.rng, None, NOW_MS)
+    join_cluster(server, ClusterSettings(), server.rng, None, NOW_MS)
     client = world.client()
     assert client("CLUSTER", "MEET", "127.0.0.1", 7001) == "OK"
     node = next(iter(server.cluster.view.others()))

@@ -168,7 +168,7 @@ class Peers:
             if not self._has_saved(peer, version)
         )
 
-    def describe_missing(self, version: int) -> str:
+    def describe_missing(self, version: int = ANY_VERSION) -> str:
         """Name a few of the nodes that have not saved this version, each with the reason."""
         voters, problems = self._voters(), []
         if self._store.save_error:

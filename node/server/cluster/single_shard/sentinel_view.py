@@ -5,29 +5,22 @@ Source: Redis documentation, "High availability with Redis Sentinel", "Sentinel 
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from shoal.cluster.routing import port_of, sole_owner
-from shoal.cluster.state.restoring import restore_view
-from shoal.cluster.state.saved import SavedConfig
-from shoal.cluster.state.sentinel_state import DEFAULT_PRIORITY, Report
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.node.server.cluster.single_shard.command_check import why_unavailable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.sentinel_state import Report
+    from shoal.cluster.state.view import ClusterView, Node
 
 Fields = dict[str, str | int]
 
 UNKNOWN_ADDRESS = ("?", 0, 0)
 """What Sentinel shows for a primary that a replica has not named yet."""
-
-
-def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
-    """Like a Sentinel that restarts, a node that loads names the primary that it knew last.
-
-    If that was the node itself, it cannot tell who has taken over.
-    """
-    if saved is not None and context.config.cluster_single_shard:
-        view = restore_view(saved, context.keyspace.steady_ms)
-        context.saved_view = None if sole_owner(view) in (None, view.myself) else view
 
 
 def known_view(context: ServerContext) -> ClusterView | None:

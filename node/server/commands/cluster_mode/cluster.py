@@ -3,32 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from shoal.cluster import reports
-from shoal.cluster.admin import RESTARTED_EMPTY
+from shoal.cluster.effects import RESTARTED_EMPTY
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import Node
-from shoal.node.commands.help import help_command
-from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
-from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
-DISABLED = "ERR This instance has cluster support disabled"
-_READ = Flag.STALE
-_ADMIN = Flag.ADMIN | Flag.STALE
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
 
-container(
-    "CLUSTER",
-    group="cluster",
-    since="3.0.0",
-    summary="Groups the subcommands that inspect and change the cluster.",
-    runs_on=RunsOn.CLUSTER_PORT,
-)
-help_command("CLUSTER", since="5.0.0")
+DISABLED = "ERR This instance has cluster support disabled"
 
 
 def cluster_of(session: ServerSession) -> ClusterMode:
@@ -41,16 +30,6 @@ def cluster_of(session: ServerSession) -> ClusterMode:
 # --- topology ------------------------------------------------------------------------------------------
 
 
-@command(
-    "CLUSTER|INFO",
-    arity=2,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Returns the cluster's state, epochs and message counts.",
-    tips=("nondeterministic_output",),
-)
 def cluster_info(session: ServerSession) -> Reply:
     return Verbatim(cluster_info_text(session.server, cluster_of(session)))
 
@@ -118,33 +97,10 @@ def _single_shard_info(server: Server) -> bytes:
     return _info_lines(fields)
 
 
-@command(
-    "CLUSTER|NODES",
-    arity=2,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N nodes.",
-    summary="Returns one line per known node, in the format of nodes.conf.",
-    tips=("nondeterministic_output",),
-)
 def cluster_nodes(session: ServerSession) -> Reply:
     return Verbatim(reports.cluster_nodes(cluster_of(session).view, tls=session.client.is_tls))
 
 
-@command(
-    "CLUSTER|SLOTS",
-    arity=2,
-    flags=_READ | Flag.LOADING,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N nodes.",
-    summary="Returns each slot range with the nodes that serve it.",
-    tips=("nondeterministic_output",),
-    deprecated_since="7.0.0",
-    replaced_by="`CLUSTER SHARDS`",
-    history=(("4.0.0", "Returns node ids."), ("7.0.0", "Returns each node's additional endpoints.")),
-)
 def cluster_slots(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_slots(
@@ -152,74 +108,24 @@ def cluster_slots(session: ServerSession) -> Reply:
     )
 
 
-@command(
-    "CLUSTER|SHARDS",
-    arity=2,
-    flags=_READ | Flag.LOADING,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N nodes.",
-    summary="Returns each shard with its slots and nodes.",
-    tips=("nondeterministic_output",),
-)
 def cluster_shards(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_shards(cluster.view, cluster.settings.preferred_endpoint_type)
 
 
-@command(
-    "CLUSTER|LINKS",
-    arity=2,
-    flags=_READ,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N nodes.",
-    summary="Returns this node's links on the cluster bus.",
-    tips=("nondeterministic_output",),
-)
 def cluster_links(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
     return reports.cluster_links(cluster.view, session.server.link_buffer)
 
 
-@command(
-    "CLUSTER|MYID",
-    arity=2,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Returns this node's ID.",
-)
 def cluster_myid(session: ServerSession) -> Reply:
     return cluster_of(session).view.myself.id.encode()
 
 
-@command(
-    "CLUSTER|MYSHARDID",
-    arity=2,
-    flags=_READ,
-    group="cluster",
-    since="7.2.0",
-    complexity="O(1)",
-    summary="Returns the ID of this node's shard.",
-    tips=("nondeterministic_output",),
-)
 def cluster_myshardid(session: ServerSession) -> Reply:
     return cluster_of(session).view.myself.shard_primary.shard_id.encode()
 
 
-@command(
-    "CLUSTER|REPLICAS",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="5.0.0",
-    complexity="O(N) for N replicas.",
-    summary="Returns the replicas of a primary.",
-    arguments=(Arg("node-id"),),
-    tips=("nondeterministic_output",),
-)
 def cluster_replicas(session: ServerSession, node_id: bytes) -> Reply:
     view = cluster_of(session).view
     node = _known_node(session, node_id)
@@ -228,34 +134,10 @@ def cluster_replicas(session: ServerSession, node_id: bytes) -> Reply:
     return reports.cluster_replicas(view, node, tls=session.client.is_tls)
 
 
-@command(
-    "CLUSTER|SLAVES",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N replicas.",
-    summary="Returns the replicas of a primary.",
-    arguments=(Arg("node-id"),),
-    tips=("nondeterministic_output",),
-    deprecated_since="5.0.0",
-    replaced_by="`CLUSTER REPLICAS`",
-)
 def cluster_slaves(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_replicas(session, node_id)
 
 
-@command(
-    "CLUSTER|COUNT-FAILURE-REPORTS",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N failure reports.",
-    summary="Returns how many nodes currently report a node as failing.",
-    arguments=(Arg("node-id"),),
-    tips=("nondeterministic_output",),
-)
 def cluster_count_failure_reports(session: ServerSession, node_id: bytes) -> Reply:
     node = _known_node(session, node_id)
     return cluster_of(session).machine.count_failure_reports(node, session.keyspace.steady_ms)
@@ -271,30 +153,10 @@ def _known_node(session: ServerSession, node_id: bytes) -> Node:
 # --- keys and slots ------------------------------------------------------------------------------------
 
 
-@command(
-    "CLUSTER|KEYSLOT",
-    arity=3,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for a key of N bytes.",
-    summary="Returns the slot that a key hashes to.",
-    arguments=(Arg("key"),),
-)
 def cluster_keyslot(session: ServerSession, key: bytes) -> Reply:
     return key_slot(key)
 
 
-@command(
-    "CLUSTER|COUNTKEYSINSLOT",
-    arity=3,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Returns how many keys this node holds in a slot.",
-    arguments=(Arg("slot", "integer"),),
-)
 def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
     cluster = cluster_of(session)
     number = require_integer(slot)
@@ -305,17 +167,6 @@ def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
     return session.db.count_in_slot(number)
 
 
-@command(
-    "CLUSTER|GETKEYSINSLOT",
-    arity=4,
-    flags=_READ,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N keys returned.",
-    summary="Returns up to a given number of this node's keys in a slot.",
-    arguments=(Arg("slot", "integer"), Arg("count", "integer")),
-    tips=("nondeterministic_output",),
-)
 def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> Reply:
     cluster = cluster_of(session)
     number, limit = require_integer(slot), require_integer(count)
@@ -333,32 +184,10 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
 # --- routing flags of a connection ---------------------------------------------------------------------
 
 
-@command(
-    "READONLY",
-    arity=1,
-    flags=Flag.LOADING | Flag.STALE | Flag.FAST,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Lets this connection read from a replica.",
-    acl={"connection"},
-    runs_on=RunsOn.CLUSTER_PORT,
-)
 def readonly(session: ServerSession) -> Reply:
     return _set_readonly(session, True)
 
 
-@command(
-    "READWRITE",
-    arity=1,
-    flags=Flag.LOADING | Flag.STALE | Flag.FAST,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Cancels READONLY, so that a replica redirects this connection's reads.",
-    acl={"connection"},
-    runs_on=RunsOn.CLUSTER_PORT,
-)
 def readwrite(session: ServerSession) -> Reply:
     return _set_readonly(session, False)
 
@@ -370,17 +199,6 @@ def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
     return OK
 
 
-@command(
-    "ASKING",
-    arity=1,
-    flags=Flag.FAST,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Lets the next command reach a slot that is being imported.",
-    acl={"connection"},
-    runs_on=RunsOn.CLUSTER_PORT,
-)
 def asking(session: ServerSession) -> Reply:
     cluster_of(session)
     session.asking = True

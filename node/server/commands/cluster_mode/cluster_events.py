@@ -4,25 +4,12 @@ from __future__ import annotations
 
 from shoal.cluster.slot_sets import ranges_of
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 
 
-@command(
-    "CLUSTER|EVENTS",
-    arity=-2,
-    flags=Flag.ADMIN | Flag.STALE | Flag.LOADING,
-    group="cluster",
-    since="8.0.0",
-    complexity="O(N) for N events.",
-    summary="Returns the failures, votes and changes that this node has recorded.",
-    tips=("nondeterministic_output",),
-    arguments=(Arg("cursor", "integer", optional=True),),
-)
 def cluster_events(session: ServerSession, cursor: bytes = b"0", *surplus: bytes) -> Reply:
     """Times are ages, which stay true if a clock is wrong or has been corrected."""
     history, now_ms = cluster_of(session).machine.history, session.keyspace.steady_ms

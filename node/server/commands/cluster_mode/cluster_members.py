@@ -14,31 +14,12 @@ from shoal.cluster.events import (
     Reset,
     SetConfigEpoch,
 )
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 
-_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 
-
-@command(
-    "CLUSTER|MEET",
-    arity=-4,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Introduces this node to another, which merges their clusters.",
-    arguments=(
-        Arg("ip"),
-        Arg("port", "integer"),
-        Arg("cluster_bus_port", "integer", optional=True, since="4.0.0"),
-    ),
-    history=(("4.0.0", "Accepts a cluster bus port."),),
-)
 def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: bytes) -> Reply:
     cluster = cluster_of(session)
     if len(bus_port) > 1:
@@ -52,30 +33,10 @@ def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: byte
     return cluster.request(Meet(ip.decode("latin-1"), number, bus_number))
 
 
-@command(
-    "CLUSTER|FORGET",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Removes a node from this node's view and ignores gossip about it for a while.",
-    arguments=(Arg("node-id"),),
-)
 def cluster_forget(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_of(session).request(Forget(node_id.decode("latin-1")))
 
 
-@command(
-    "CLUSTER|LEAVE",
-    arity=-2,
-    flags=_ADMIN,
-    group="cluster",
-    since="8.0.0",
-    complexity="O(1). The node leaves in the background.",
-    summary="Retires this node from a cluster with a layout, once others have taken over its work.",
-    arguments=(token("CANCEL", optional=True),),
-)
 def cluster_leave(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     if [option.lower() for option in options] not in ([], [b"cancel"]):
@@ -83,30 +44,10 @@ def cluster_leave(session: ServerSession, *options: bytes) -> Reply:
     return cluster.request(Leave(is_leaving=not options))
 
 
-@command(
-    "CLUSTER|REPLICATE",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Makes this node a replica of a primary.",
-    arguments=(Arg("node-id"),),
-)
 def cluster_replicate(session: ServerSession, node_id: bytes) -> Reply:
     return cluster_of(session).request(Replicate(node_id.decode("latin-1")))
 
 
-@command(
-    "CLUSTER|FAILOVER",
-    arity=-2,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Makes this replica take over from its primary.",
-    arguments=(one_of("options", token("FORCE"), token("TAKEOVER"), optional=True),),
-)
 def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     successor = None
@@ -127,16 +68,6 @@ def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     return OK
 
 
-@command(
-    "CLUSTER|RESET",
-    arity=-2,
-    flags=Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N nodes, plus the time to flush a replica's dataset.",
-    summary="Makes this node forget its cluster and, with HARD, take a new ID.",
-    arguments=(one_of("hard_soft", token("HARD"), token("SOFT"), optional=True),),
-)
 def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     args = tuple(option.lower() for option in options)
@@ -147,30 +78,10 @@ def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     return reply
 
 
-@command(
-    "CLUSTER|BUMPEPOCH",
-    arity=2,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Raises this node's config epoch above all others, without a vote.",
-    tips=("nondeterministic_output",),
-)
 def cluster_bumpepoch(session: ServerSession) -> Reply:
     return cluster_of(session).request(BumpEpoch())
 
 
-@command(
-    "CLUSTER|SET-CONFIG-EPOCH",
-    arity=3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Gives a fresh node its config epoch.",
-    arguments=(Arg("config-epoch", "integer"),),
-)
 def cluster_set_config_epoch(session: ServerSession, epoch: bytes) -> Reply:
     cluster = cluster_of(session)
     number = require_integer(epoch)
@@ -179,14 +90,5 @@ def cluster_set_config_epoch(session: ServerSession, epoch: bytes) -> Reply:
     return cluster.request(SetConfigEpoch(number))
 
 
-@command(
-    "CLUSTER|SAVECONFIG",
-    arity=2,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Writes nodes.conf to disk now.",
-)
 def cluster_saveconfig(session: ServerSession) -> Reply:
     return cluster_of(session).save()

@@ -7,22 +7,18 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
 from shoal.cluster.state.view import ClusterView, Node
+from shoal.node.commands.counts import parse_slot
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block, one_of, token
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.cluster.single_shard.single_shard import check_slots_may_move
 from shoal.node.server.commands.cluster_mode.cluster import DISABLED, cluster_of
-from shoal.node.server.commands.cluster_mode.cluster_slots import parse_slot
 from shoal.node.server.server_session import ServerSession
 
 if TYPE_CHECKING:
     from shoal.node.server.cluster.migration.job import Job
     from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 
-ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
-_BOUNDS = Arg("start-slot", "integer"), Arg("end-slot", "integer")
 _WRONG_ARITY = "ERR wrong number of arguments for 'cluster|migration' command"
 _UNKNOWN_ARGUMENT = "ERR unknown argument"
 
@@ -36,33 +32,6 @@ def migrations_of(session: ServerSession) -> SlotMigrations:
 # --- Valkey's commands, which are sent to the source ---------------------------------------------------
 
 
-@command(
-    "CLUSTER|MIGRATESLOTS",
-    arity=-4,
-    flags=ADMIN,
-    group="cluster",
-    since="9.0.0",
-    complexity="O(N) for N ranges. The keys move in the background.",
-    summary="Starts to move slots with their keys from this node to others.",
-    arguments=(
-        block(
-            "migration-group",
-            Arg("slotsrange-token", "pure-token", token="SLOTSRANGE"),
-            block("range", *_BOUNDS, multiple=True),
-            Arg("node-token", "pure-token", token="NODE"),
-            Arg("node-id"),
-            Arg(
-                "auth",
-                "block",
-                token="AUTH",
-                optional=True,
-                since="9.2.0",
-                arguments=(Arg("username"), Arg("password")),
-            ),
-            multiple=True,
-        ),
-    ),
-)
 def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
     """Start all migrations or none."""
     migrations, view = migrations_of(session), cluster_of(session).view
@@ -82,28 +51,10 @@ def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
     return OK
 
 
-@command(
-    "CLUSTER|GETSLOTMIGRATIONS",
-    arity=2,
-    flags=ADMIN,
-    group="cluster",
-    since="9.0.0",
-    complexity="O(N) for N migrations.",
-    summary="Returns the current and recent slot migrations of this node, newest first.",
-)
 def cluster_getslotmigrations(session: ServerSession) -> Reply:
     return [job.valkey_status() for job in reversed(migrations_of(session).jobs.values())]
 
 
-@command(
-    "CLUSTER|CANCELSLOTMIGRATIONS",
-    arity=2,
-    flags=ADMIN,
-    group="cluster",
-    since="9.0.0",
-    complexity="O(N) for N migrations.",
-    summary="Cancels the slot migrations from this node that have not been handed off yet.",
-)
 def cluster_cancelslotmigrations(session: ServerSession) -> Reply:
     migrations = migrations_of(session)
     exports = [job for job in migrations.running if job.is_export]
@@ -117,28 +68,6 @@ def cluster_cancelslotmigrations(session: ServerSession) -> Reply:
 # --- Redis's command, which is sent to the target ------------------------------------------------------
 
 
-@command(
-    "CLUSTER|MIGRATION",
-    arity=-4,
-    flags=ADMIN,
-    group="cluster",
-    since="8.4.0",
-    complexity="O(N) for N slots or migrations. The keys move in the background.",
-    summary="Starts to move slots to this node, or reports or cancels slot migrations.",
-    arguments=(
-        one_of(
-            "subcommand",
-            block("import", *_BOUNDS, token="IMPORT", multiple=True),
-            Arg("cancel", "oneof", token="CANCEL", arguments=(Arg("task-id", token="ID"), token("ALL"))),
-            Arg(
-                "status",
-                "oneof",
-                token="STATUS",
-                arguments=(Arg("task-id", token="ID", optional=True), token("ALL", optional=True)),
-            ),
-        ),
-    ),
-)
 def cluster_migration(session: ServerSession, action: bytes, *args: bytes) -> Reply:
     migrations = migrations_of(session)
     match action.upper():

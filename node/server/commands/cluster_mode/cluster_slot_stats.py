@@ -8,38 +8,16 @@ from itertools import chain
 
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block, one_of, token
+from shoal.node.commands.counts import parse_slot
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
-from shoal.node.server.commands.cluster_mode.cluster_slots import parse_slot
 from shoal.node.server.monitoring.slot_counters import BYTES_IN, BYTES_OUT, NANOSECONDS
 from shoal.node.server.server_session import ServerSession
 
 Metric = Callable[[int], int]
 
-_RANGE = block("slotsrange", Arg("start-slot", "integer"), Arg("end-slot", "integer"), token="SLOTSRANGE")
-_ORDER = block(
-    "orderby",
-    Arg("metric"),
-    Arg("limit", "integer", token="LIMIT", optional=True),
-    one_of("order", token("ASC"), token("DESC"), optional=True),
-    token="ORDERBY",
-)
 
-
-@command(
-    "CLUSTER|SLOT-STATS",
-    arity=-4,
-    flags=Flag.LOADING | Flag.STALE,
-    group="cluster",
-    since="8.2.0",
-    complexity="O(N) for N slots returned. ORDERBY takes O(M log N) for M slots in the shard.",
-    summary="Returns the key count, memory, processor time and network traffic of this shard's slots.",
-    arguments=(one_of("filter", _RANGE, _ORDER),),
-    tips=("nondeterministic_output", "request_policy:all_shards"),
-)
 def cluster_slot_stats(session: ServerSession, selection: bytes, *args: bytes) -> Reply:
     cluster_of(session)
     metrics = _metrics(session)

@@ -16,111 +16,38 @@ from shoal.cluster.events import (
     SetSlotStable,
     SlotChangedByPrimary,
 )
-from shoal.cluster.slots import SLOT_COUNT
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block, one_of, token
-from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
+from shoal.node.commands.counts import parse_slot
+from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 
 _RETRY_MS = 100
-_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
-_RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
 
 
-@command(
-    "CLUSTER|ADDSLOTS",
-    arity=-3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N given slots.",
-    summary="Assigns unowned slots to this node.",
-    arguments=(Arg("slot", "integer", multiple=True),),
-)
 def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
     return cluster_of(session).request(AddSlots(tuple(parse_slot(slot) for slot in slots)))
 
 
-@command(
-    "CLUSTER|ADDSLOTSRANGE",
-    arity=-4,
-    flags=_ADMIN,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N slots in the given ranges.",
-    summary="Assigns ranges of unowned slots to this node.",
-    arguments=(_RANGE,),
-)
 def cluster_addslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     cluster = cluster_of(session)
     return cluster.request(AddSlots(_slots_in_ranges("addslotsrange", bounds)))
 
 
-@command(
-    "CLUSTER|DELSLOTS",
-    arity=-3,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(N) for N given slots.",
-    summary="Marks slots as unowned in this node's view.",
-    arguments=(Arg("slot", "integer", multiple=True),),
-)
 def cluster_delslots(session: ServerSession, *slots: bytes) -> Reply:
     return cluster_of(session).request(DelSlots(tuple(parse_slot(slot) for slot in slots)))
 
 
-@command(
-    "CLUSTER|DELSLOTSRANGE",
-    arity=-4,
-    flags=_ADMIN,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N slots in the given ranges.",
-    summary="Marks ranges of slots as unowned in this node's view.",
-    arguments=(_RANGE,),
-)
 def cluster_delslotsrange(session: ServerSession, *bounds: bytes) -> Reply:
     cluster = cluster_of(session)
     return cluster.request(DelSlots(_slots_in_ranges("delslotsrange", bounds)))
 
 
-@command(
-    "CLUSTER|FLUSHSLOTS",
-    arity=2,
-    flags=_ADMIN,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Releases all of this node's slots, provided that it holds no keys.",
-)
 def cluster_flushslots(session: ServerSession) -> Reply:
     return cluster_of(session).request(FlushSlots())
 
 
-@command(
-    "CLUSTER|SETSLOT",
-    arity=-4,
-    flags=_ADMIN | Flag.MAY_REPLICATE,
-    group="cluster",
-    since="3.0.0",
-    complexity="O(1)",
-    summary="Opens a slot for migration, closes it, or assigns it to a node; NX is only for MIGRATING.",
-    arguments=(
-        Arg("slot", "integer"),
-        one_of(
-            "subcommand",
-            Arg("node-id", token="IMPORTING"),
-            Arg("node-id", token="MIGRATING"),
-            Arg("node-id", token="NODE"),
-            token("STABLE"),
-        ),
-        token("NX", optional=True),
-    ),
-)
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
     cluster = cluster_of(session)
     request = _request(parse_slot(slot), action.lower(), rest)
@@ -160,13 +87,6 @@ def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
         if action == b"node":
             return SetSlotNode(slot, node_id)
     raise CommandError("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
-
-
-def parse_slot(text: bytes) -> int:
-    number = parse_integer(text)
-    if number is None or not 0 <= number < SLOT_COUNT:
-        raise CommandError("ERR Invalid or out of range slot")
-    return number
 
 
 def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, ...]:

@@ -13,12 +13,10 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage, format_handoffs
 from shoal.cluster.state.view import Node
 from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
-from shoal.node.commands.registry import command
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.cluster_mode.cluster_migration import (
-    ADMIN,
     check_can_export,
     check_can_migrate,
     find_target,
@@ -35,16 +33,6 @@ class _Request(NamedTuple):
     slots: int
 
 
-@command(
-    "CLUSTER|SYNCSLOTS",
-    arity=-3,
-    flags=ADMIN,
-    group="cluster",
-    since="9.0.0",
-    complexity="O(N) for N slots.",
-    summary="Carries the messages between the two nodes of a slot migration.",
-    internal=True,
-)
 def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
     if session.is_replay:
         return _follow_valkey(session, kind.upper(), args)

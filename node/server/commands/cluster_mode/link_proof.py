@@ -4,27 +4,11 @@ from __future__ import annotations
 
 from shoal.cluster.bus.link_secret import NONCE_BYTES
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import CommandError, Reply, Status
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.link_proof import NONCE, TAG, answer_nonce, answer_tag, from_hex
 
-_AT_ANY_TIME = Flag.NO_AUTH | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY
 
-
-@command(
-    "LINK-PROOF",
-    arity=3,
-    flags=_AT_ANY_TIME | Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.SKIP_SLOWLOG,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N secrets.",
-    summary="Proves that both ends of this connection know the cluster's secret.",
-    arguments=(one_of("step", token("NONCE"), token("TAG")), Arg("hex")),
-    internal=True,
-    permission_of="psync",
-)
 def link_proof(session: ServerSession, step: bytes, text: bytes) -> Reply:
     """It precedes AUTH, so a stranger gets no password. It needs no permission, and gives none."""
     context, value = session.server.context, from_hex(text)

@@ -9,24 +9,11 @@ A server that lacks this command then stops or complains, and never changes the 
 
 from __future__ import annotations
 
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag
 from shoal.node.dataset.types.module_values import DELETE_OWN_DATA
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.server_session import ServerSession
 
 
-@command(
-    "OWN-DATA",
-    arity=-2,
-    flags=Flag.WRITE | Flag.NOSCRIPT,
-    group="server",
-    since="8.0.0",
-    complexity="That of the command that it carries.",
-    summary="Changes or deletes the definitions that belong to the selected database.",
-    internal=True,
-    permission_of="psync",
-)
 def own_data(session: ServerSession, *words: bytes) -> Reply:
     if not session.is_replaying or not session.db.index:
         raise CommandError("ERR OWN-DATA is only for the replication of a database above 0")

@@ -8,8 +8,6 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.counts import require_count
 from shoal.node.commands.generic.scan import scan
 from shoal.node.commands.options import parse_cursor, parse_int32
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import User
@@ -23,43 +21,12 @@ _OF_THE_ENTRY = (b"+asking", b"+multi", b"+ping", b"+unwatch", b"+script|load")
 """The entry sends these by itself, and has checked the client's own. A script gains no data by them."""
 
 
-@command(
-    "PLAIN-ENTRY",
-    arity=2,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(1)",
-    summary="Names the node that opens a link for its plain clients.",
-    arguments=(Arg("node-id"),),
-    internal=True,
-    permission_of="psync",
-)
 def plain_entry(session: ServerSession, node_id: bytes) -> Reply:
     """It is no argument of PLAIN-LINK, because Shoal 0.3 would refuse the link."""
     session.entry_id = node_id.decode("latin-1")
     return OK
 
 
-@command(
-    "PLAIN-LINK",
-    arity=-6,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N rules.",
-    summary="Makes this connection run the commands of another node's plain clients.",
-    arguments=(
-        Arg("node-id"),
-        Arg("database", "integer"),
-        Arg("protover", "integer"),
-        one_of("access", token("TOUCH"), token("NO-TOUCH")),
-        Arg("username"),
-        Arg("rule", optional=True, multiple=True),
-    ),
-    internal=True,
-    permission_of="psync",
-)
 def plain_link(
     session: ServerSession, node_id: bytes, database: bytes, resp: bytes, access: bytes, *user: bytes
 ) -> Reply:
@@ -87,34 +54,10 @@ def plain_link(
     return f"{server.run_id} {server.context.datasets_received} {session.id}".encode()
 
 
-@command(
-    "PLAIN-UNBLOCK",
-    arity=4,
-    flags=Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE,
-    group="connection",
-    since="7.0.0",
-    complexity="O(log(N)) for N clients.",
-    summary="Runs CLIENT UNBLOCK on a link, unless this node has restarted and reused its client id.",
-    arguments=(Arg("run-id"), Arg("client-id", "integer"), one_of("how", token("TIMEOUT"), token("ERROR"))),
-    internal=True,
-    permission_of="client|unblock",
-)
 def plain_unblock(session: ServerSession, run_id: bytes, link: bytes, how: bytes) -> Reply:
     return client_unblock(session, link, how) if run_id == session.server.run_id.encode() else 0
 
 
-@command(
-    "PLAIN-SCAN",
-    arity=-2,
-    flags=Flag.READONLY,
-    group="generic",
-    since="7.0.0",
-    complexity="O(1) per call, O(N) for a full scan of N keys.",
-    summary="Runs SCAN with a cursor that is valid on all nodes.",
-    arguments=(Arg("cursor", "integer"), Arg("option", optional=True, multiple=True)),
-    internal=True,
-    permission_of="scan",
-)
 def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     """In database 0, it stops at the first slot that is not served here. The entry asks that slot's owner."""
     server, ticket = session.server, parse_cursor(cursor)
@@ -129,18 +72,6 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     return [b"%d" % server.scan_tickets.issue(following), [*keys]]
 
 
-@command(
-    "PLAIN-RECEIVED",
-    arity=2,
-    flags=Flag.NOSCRIPT | Flag.NO_MULTI | Flag.STALE | Flag.SKIP_SLOWLOG | Flag.ALLOW_BUSY,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N pops.",
-    summary="Acknowledges the pops of a link, except for a number of the latest.",
-    arguments=(Arg("open", "integer"),),
-    internal=True,
-    permission_of="multi",
-)
 def plain_received(session: ServerSession, still_open: bytes) -> Reply:
     """Every link has the permission of MULTI. It affects only this connection."""
     session.server.pop_log.link_has_received(session, all_but=require_count(still_open))

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, RunsOn
+from shoal.node.commands.spec import RunsOn
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.client_list import parse_unblocking
 from shoal.node.server.clients.keyspace_notifications import classes_heard
@@ -14,21 +13,7 @@ from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Kind
 
-_AT_ONCE = Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY
 
-
-@command(
-    "PLAIN-PART",
-    arity=-2,
-    flags=_AT_ONCE | Flag.NOSCRIPT | Flag.NO_MULTI | Flag.SKIP_MONITOR | Flag.SKIP_SLOWLOG,
-    group="cluster",
-    since="7.0.0",
-    complexity="That of the command.",
-    summary="Runs this node's part of a command that is about all nodes.",
-    arguments=(Arg("command"), Arg("argument", optional=True, multiple=True)),
-    internal=True,
-    permission_of="multi",
-)
 def plain_part(session: ServerSession, *argv: bytes) -> Reply:
     """Every link has the permission of MULTI. That of the client's command is checked here."""
     if not session.is_link:

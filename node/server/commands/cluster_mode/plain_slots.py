@@ -12,8 +12,6 @@ from shoal.cluster.slot_sets import bits_to_bitmap, slots_of
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.generic.databases import require_flush_mode
 from shoal.node.commands.options import SYNTAX_ERROR
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag
 from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.covered_slots import covered_slots
@@ -23,21 +21,7 @@ from shoal.node.server.jobs.stepping import SLICE_NS
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import CommandEntry
 
-_ARGUMENTS = (Arg("slot-bitmap"), Arg("command"), Arg("argument", optional=True, multiple=True))
 
-
-@command(
-    "PLAIN-KEYS",
-    arity=-3,
-    flags=Flag.READONLY | Flag.NOSCRIPT | Flag.NO_MULTI,
-    group="cluster",
-    since="7.0.0",
-    complexity="That of the command, plus O(N) for N slots.",
-    summary="Runs KEYS, DBSIZE or RANDOMKEY on those of some slots that this node serves.",
-    arguments=_ARGUMENTS,
-    internal=True,
-    permission_of="multi",
-)
 def plain_keys(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
     """RANDOMKEY may return a key of another slot. That is a key of the database all the same."""
     entry = _permitted(session, argv, "KEYS", "DBSIZE", "RANDOMKEY")
@@ -51,18 +35,6 @@ def plain_keys(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
     return [bits_to_bitmap(covered), result]
 
 
-@command(
-    "PLAIN-FLUSH",
-    arity=-3,
-    flags=Flag.WRITE | Flag.NOSCRIPT | Flag.NO_MULTI,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N keys in the slots.",
-    summary="Runs FLUSHDB or FLUSHALL on those of some slots that this node serves.",
-    arguments=_ARGUMENTS,
-    internal=True,
-    permission_of="multi",
-)
 def plain_flush(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
     """Deleting slot by slot takes long, so it stops after a slice. The entry asks again for the rest."""
     entry = _permitted(session, argv, "FLUSHDB", "FLUSHALL")

@@ -7,8 +7,7 @@ from functools import partial
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.call import Preparation
 from shoal.node.commands.generic.objects import require_room
-from shoal.node.commands.registry import COMMANDS, command
-from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
+from shoal.node.commands.registry import COMMANDS
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.types.values import Value
 from shoal.node.persistence.aof_writer import restoring
@@ -30,24 +29,6 @@ from shoal.node.server.state.leaving_keys import check_none_leaving
 OTHER_SLOT = "ERR the keys of RESTORE-KEYS have to be in one hash slot"
 
 
-@command(
-    "RESTORE-KEYS",
-    arity=-6,
-    flags=Flag.WRITE | Flag.DENYOOM | Flag.ASKING,
-    group="server",
-    since="7.0.0",
-    complexity="The cost of RESTORE for each key.",
-    summary="Restores a batch of keys in one slot, as sent by another Shoal node's MIGRATE.",
-    keys=one_key(KeyUse.OW | KeyUse.UPDATE),
-    arguments=(
-        block("key_ttl_value", key_arg(), Arg("ttl", "integer"), Arg("value"), multiple=True),
-        one_of("condition", token("REPLACE"), token("KEEP")),
-        Arg("checksum"),
-    ),
-    acl={"keyspace", "dangerous"},
-    internal=True,
-    permission_of="restore",
-)
 def restore_keys(session: ServerSession, *args: bytes) -> Reply:
     """Restore all keys or none. After an error, the sender retries them one by one.
 

@@ -5,14 +5,9 @@ The queries are not administrative, unlike in Redis. One ACL user can then find 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from shoal.cluster.events import ReplacePrimary
 from shoal.cluster.sentinel.quorums import NO_MAJORITY
 from shoal.cluster.state.view import Node
-from shoal.node.commands.help import help_command
-from shoal.node.commands.registry import command, container
-from shoal.node.commands.spec import Arg, Flag, Handler, RunsOn
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover
@@ -22,33 +17,6 @@ from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server_session import ServerSession
 
 DISABLED = "ERR unknown command 'SENTINEL': a node is a Sentinel only with cluster-single-shard yes"
-_QUERY = Flag.STALE | Flag.LOADING | Flag.NOSCRIPT | Flag.ALLOW_BUSY
-_ADMIN = Flag.ADMIN | Flag.STALE | Flag.NOSCRIPT
-
-container(
-    "SENTINEL",
-    group="sentinel",
-    since="2.8.4",
-    summary="Groups the subcommands that tell plain clients where the primary of a single shard is.",
-    runs_on=RunsOn.USUAL_PORT,
-)
-help_command("SENTINEL", since="6.2.0")
-
-
-def _subcommand(
-    name: str, summary: str, *, argument: str = "master-name", flags: Flag = _QUERY, since: str = "2.8.4"
-) -> Callable[[Handler], Handler]:
-    return command(
-        f"SENTINEL|{name}",
-        arity=3 if argument else 2,
-        flags=flags,
-        group="sentinel",
-        since=since,
-        complexity="O(N) for N nodes.",
-        summary=summary,
-        arguments=(Arg(argument),) if argument else (),
-        acl=set() if Flag.ADMIN in flags else {"connection"},
-    )
 
 
 def _shard(session: ServerSession) -> SentinelView:
@@ -70,7 +38,6 @@ def _reply(fields: Fields) -> Reply:
     return {name.encode(): str(value).encode() for name, value in fields.items()}
 
 
-@_subcommand("MASTERS", "Returns the state of the primary, in a list.", argument="")
 def sentinel_masters(session: ServerSession) -> Reply:
     shard = _shard(session)
     if shard.primary is None or not shard.has_address(shard.primary):
@@ -78,7 +45,6 @@ def sentinel_masters(session: ServerSession) -> Reply:
     return [_reply(shard.describe_primary(shard.primary))]
 
 
-@_subcommand("MASTER", "Returns the state of the primary.")
 def sentinel_master(session: ServerSession, name: bytes) -> Reply:
     """Only an error makes node-redis ask another Sentinel, so a node that is out of touch sends one."""
     shard, primary = _named(session, name)
@@ -89,7 +55,6 @@ def sentinel_master(session: ServerSession, name: bytes) -> Reply:
     return _reply(shard.describe_primary(primary))
 
 
-@_subcommand("GET-MASTER-ADDR-BY-NAME", "Returns the address of the primary.")
 def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Reply:
     """Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
 
@@ -109,7 +74,6 @@ def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Rep
     return [str(part).encode() for part in shard.address(primary)]
 
 
-@_subcommand("REPLICAS", "Returns the state of each replica.", since="5.0.0")
 def sentinel_replicas(session: ServerSession, name: bytes) -> Reply:
     shard, primary = _named(session, name)
     return [
@@ -117,23 +81,19 @@ def sentinel_replicas(session: ServerSession, name: bytes) -> Reply:
     ]
 
 
-@_subcommand("SLAVES", "Returns the state of each replica.", since="2.8.0")
 def sentinel_slaves(session: ServerSession, name: bytes) -> Reply:
     return sentinel_replicas(session, name)
 
 
-@_subcommand("SENTINELS", "Returns the state of the other nodes.")
 def sentinel_sentinels(session: ServerSession, name: bytes) -> Reply:
     shard, _ = _named(session, name)
     return [_reply(shard.describe_sentinel(node)) for node in shard.sentinels]
 
 
-@_subcommand("MYID", "Returns this node's ID.", argument="", since="6.2.0")
 def sentinel_myid(session: ServerSession) -> Reply:
     return _shard(session).myself.id.encode()
 
 
-@_subcommand("CKQUORUM", "Checks that enough nodes are reachable to replace the primary.")
 def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     shard, _ = _named(session, name)
     usable = f"{shard.usable_sentinels} usable Sentinels."
@@ -145,16 +105,12 @@ def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     return Status(f"OK {usable} Quorum and failover authorization can be reached".encode())
 
 
-@_subcommand("FAILOVER", "Makes a replica take over, without losing a write.", flags=_ADMIN)
 def sentinel_failover(session: ServerSession, name: bytes) -> Reply:
     _, primary = _named(session, name)
     cluster_of(session).request(ReplacePrimary(primary.id))
     return await_failover(session.server.blocked, session)
 
 
-@_subcommand(
-    "RESET", "Returns whether the name matches, and resets nothing.", argument="pattern", flags=_ADMIN
-)
 def sentinel_reset(session: ServerSession, pattern: bytes) -> Reply:
     """Charts send this so that Sentinel forgets removed pods. Here that would change who votes."""
     shard = _shard(session)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, block
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.cluster.shared_state.peers import IS_OFF
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
@@ -12,19 +10,7 @@ from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.link_proof import require_member
 
-_ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE
 
-
-@command(
-    "CLUSTER|CONFIG-SET",
-    arity=-4,
-    flags=_ADMIN,
-    group="cluster",
-    since="8.0.0",
-    complexity="O(N) for N nodes.",
-    summary="Changes directives on all nodes, including those that join later.",
-    arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),
-)
 def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
     cluster_of(session)
     if (shared := session.shared_state) is None:
@@ -42,18 +28,6 @@ def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None
         session.server.acl.check(session, entry.spec, argv)
 
 
-@command(
-    "SHARED-SYNC",
-    arity=-4,
-    flags=_ADMIN | Flag.LOADING | Flag.NO_MULTI | Flag.SKIP_SLOWLOG,
-    group="cluster",
-    since="7.0.0",
-    complexity="O(N) for N records.",
-    summary="Exchanges shared users, functions and directives with another node.",
-    arguments=(Arg("sender"), Arg("receiver"), Arg("digest"), Arg("record", optional=True, multiple=True)),
-    internal=True,
-    permission_of="acl|setuser",
-)
 def shared_sync(
     session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *records: bytes
 ) -> Reply:

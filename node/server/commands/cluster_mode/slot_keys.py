@@ -10,12 +10,11 @@ from collections.abc import Iterator, Sequence
 
 from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits, slots_of
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Arg, Flag, RunsOn, block, one_of, token
+from shoal.node.commands.counts import parse_slot
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
-from shoal.node.server.commands.cluster_mode.cluster_slots import parse_ranges, parse_slot
+from shoal.node.server.commands.cluster_mode.cluster_slots import parse_ranges
 from shoal.node.server.jobs.stepping import SLICE_NS
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
@@ -24,17 +23,6 @@ KEYS_PER_DEL = 512
 _IS_MOVING = "ERR the slot {} is being migrated"
 
 
-@command(
-    "CLUSTER|FLUSHSLOT",
-    arity=-3,
-    flags=Flag.WRITE | Flag.ADMIN | Flag.NO_ASYNC_LOADING,
-    group="cluster",
-    since="9.0.0",
-    complexity="O(N) for N keys in the slot.",
-    summary="Deletes the keys that this node has in a slot.",
-    arguments=(Arg("slot", "integer"), one_of("flush-type", token("ASYNC"), token("SYNC"), optional=True)),
-    acl={"keyspace"},
-)
 def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) -> Reply:
     """A whole database stays. Its users chose no slot, so it must not go with the keys of a hash tag."""
     hidden = 0 if session.is_replay else hidden_slots(cluster_of(session).view)
@@ -49,25 +37,6 @@ def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) ->
     return OK
 
 
-@command(
-    "TRIMSLOTS",
-    arity=-5,
-    flags=Flag.WRITE,
-    group="server",
-    since="8.4.0",
-    complexity="O(N) for N keys in the slots.",
-    summary="Deletes the keys of slots that this node does not serve.",
-    arguments=(
-        block(
-            "ranges",
-            Arg("numranges", "integer"),
-            block("slots", Arg("startslot", "integer"), Arg("endslot", "integer"), multiple=True),
-            token="RANGES",
-        ),
-    ),
-    acl={"keyspace", "dangerous"},
-    runs_on=RunsOn.CLUSTER_PORT,
-)
 def trimslots(session: ServerSession, *args: bytes) -> Reply:
     """No client can use these keys. So the command stops after a slice, and runs again in the next turn."""
     view = None if session.is_replay else cluster_of(session).view

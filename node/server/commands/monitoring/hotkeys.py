@@ -10,12 +10,12 @@ from itertools import islice
 
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
+from shoal.node.commands.counts import parse_slot
 from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, RunsOn, block, token
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.server.commands.cluster_mode.cluster_slots import parse_slot
 from shoal.node.server.monitoring.hot_keys import KeyCosts, KeyProfile, ProfileOptions
 from shoal.node.server.server_session import ServerSession
 

@@ -6,7 +6,6 @@ from shoal.node.commands.call import Steps
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.resp.replies import CommandError, Reply, Verbatim
-from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.monitoring.info_sections import (
     chosen_sections,
     info_text,
@@ -55,7 +54,8 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
 
 def _what_is_missing(session: ServerSession) -> str:
     """The entry replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
-    others = [node.slot_count for node in cluster_of(session).view.others()]
+    cluster = session.server.cluster
+    others = [] if cluster is None else [node.slot_count for node in cluster.view.others()]
     return cluster_info.incomplete_section(len(others), sum(others)) if others else ""
 
 

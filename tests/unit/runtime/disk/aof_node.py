@@ -40,7 +40,7 @@ class AofNode:
         self.now = 0.0
         """The AOF's clock, in seconds."""
         self.append_only = AppendOnlyFile(self.server, log, disk, lambda: self.now)
-        self.node = NodeRuntime(self.server, log, None, self.append_only)
+        self.node = NodeRuntime(self.server, log, self.append_only)
         self.server.config.on_change(["appendonly"], self.append_only.apply_config)
         self.session = self.server.connect("127.0.0.1:1", "127.0.0.1:2")
         self.reader = hiredis.Reader(encoding="utf-8", errors="surrogateescape")

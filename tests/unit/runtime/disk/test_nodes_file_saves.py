@@ -20,11 +20,12 @@ from shoal.cluster.bus.messages import (
     Update,
 )
 from shoal.cluster.settings import ClusterSettings
+from shoal.node.runtime.cluster_node import ClusterNodeRuntime
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.node import NodeRuntime
 from shoal.node.runtime.process.log import Log
+from shoal.node.server.cluster_wiring import join_cluster
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.cluster.stage import START_MS, A, B, C, D, Stage
@@ -60,9 +61,9 @@ class NodeOnStage:
         log = Log(str(self.logfile), "notice")
         file = NodesFile(folder / "nodes.conf", self.disk)
         file.load()
-        self.node = NodeRuntime(self.server, log, file, AppendOnlyFile(self.server, log))
+        self.node = ClusterNodeRuntime(self.server, log, file, AppendOnlyFile(self.server, log))
         self.bus = self.node.bus = Recorder(self.disk)  # type: ignore[assignment]
-        cluster = self.server.join_cluster(ClusterSettings(), Random(7), None, START_MS)
+        cluster = join_cluster(self.server, ClusterSettings(), Random(7), None, START_MS)
         cluster.machine = stage.machine
         self.config_saves = NodesFileSaves(cluster, file, log, is_saved=True, clock=lambda: self.now)
         self.node.use_nodes_file_saves(self.config_saves)

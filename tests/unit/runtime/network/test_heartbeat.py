@@ -13,7 +13,8 @@ from shoal.cluster.bus.messages import Header, Module, NodeFlag, Update
 from shoal.cluster.bus.wire import PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.settings import MAX_BUSY_SECONDS, ClusterSettings, max_busy_seconds
-from shoal.node.runtime.network.cluster_bus import Bus, let_links_read
+from shoal.node.runtime.network.cluster_bus import Bus
+from shoal.node.runtime.system import let_links_read
 from tests.unit.runtime.network.test_cluster_bus import RecordingHandler, until
 
 NODE = "a" * 40

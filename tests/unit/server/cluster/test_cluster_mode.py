@@ -9,6 +9,7 @@ from shoal.cluster.bus.messages import MessageType, NodeFlag, Publish
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.saved import SavedConfig
+from shoal.node.server.cluster_wiring import join_cluster
 from tests.cluster.stage import STANDARD, A, B, C, D
 from tests.unit.server.client import NOW_MS, World
 from tests.unit.server.cluster.test_pubsub import Member
@@ -16,7 +17,7 @@ from tests.unit.server.cluster.test_pubsub import Member
 
 def test_packets_of_a_type_are_lost_while_the_filter_is_set() -> None:
     world = World(cluster_enabled=True, enable_debug_command="yes")
-    world.server.join_cluster(ClusterSettings(), Random(7), None, NOW_MS)
+    join_cluster(world.server, ClusterSettings(), Random(7), None, NOW_MS)
     client, received = world.client(), world.server.cluster.view.messages_received
     publish = MessageReceived(-1, Publish(None, [(b"channel", b"message")], False), "127.0.0.1", "127.0.0.1")
     client("DEBUG", "DROP-CLUSTER-PACKET-FILTER", int(MessageType.PUBLISH))
@@ -40,5 +41,5 @@ def test_an_empty_primary_refuses_a_full_sync_before_its_first_tick() -> None:
         replace(node, flags=node.flags | NodeFlag.MYSELF) if node.id == A else node for node in STANDARD
     )
     saved = SavedConfig(nodes, current_epoch=5, last_vote_epoch=0)
-    world.server.join_cluster(ClusterSettings(), Random(7), saved, NOW_MS).data_loaded()
+    join_cluster(world.server, ClusterSettings(), Random(7), saved, NOW_MS).data_loaded()
     assert world.client()("PSYNC", "?", -1).startswith("NOMASTERLINK")

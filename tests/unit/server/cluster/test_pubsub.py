@@ -14,6 +14,7 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.saved import SavedConfig
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster_wiring import join_cluster
 from tests.cluster.stage import STANDARD, A, B, D
 from tests.unit.server.client import NOW_MS, World
 
@@ -32,7 +33,7 @@ class Member(World):
         self.server.keyspace.databases[0].set(KEY, b"")  # an empty primary would stay silent at first
         settings = ClusterSettings(node_timeout_ms=1000, tcp_port=7000, bus_port=17000)
         saved = SavedConfig(nodes, current_epoch=5, last_vote_epoch=0)
-        self.cluster = self.server.join_cluster(settings, Random(7), saved, NOW_MS)
+        self.cluster = join_cluster(self.server, settings, Random(7), saved, NOW_MS)
         self.cluster.step(Tick())
         for node in list(self.cluster.view.others()):
             assert node.link is not None

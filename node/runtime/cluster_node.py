@@ -1,0 +1,131 @@
+"""The runtime of a node with `cluster-enabled yes`. Importing this module imports cluster mode."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Collection
+
+from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.state.saved import SavedConfig
+from shoal.node.runtime.cluster_driver import ClusterDriver
+from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
+from shoal.node.runtime.disk.boot_note import BootNote
+from shoal.node.runtime.disk.nodes_file import NodesFile
+from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
+from shoal.node.runtime.disk.shared_file import SharedFile
+from shoal.node.runtime.migration_driver import MigrationDriver
+from shoal.node.runtime.network.bus_guard import BusGuard
+from shoal.node.runtime.network.cluster_bus import Bus
+from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
+from shoal.node.runtime.network.listener import accept_forever
+from shoal.node.runtime.network.plain_links import PlainLinks
+from shoal.node.runtime.network.sockets import Sockets
+from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.node import CRON_SECONDS, RESTING_CRON_SECONDS, NodeRuntime
+from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.system import SYSTEM, System
+from shoal.node.server.cluster.settings import apply_config
+from shoal.node.server.cluster_wiring import join_cluster, recall_shard
+from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.server import Server
+
+
+class ClusterNodeRuntime(NodeRuntime):
+    """Adds the bus, nodes.conf, shared state and slot migrations to a node."""
+
+    def __init__(
+        self,
+        server: Server,
+        log: Log,
+        nodes_file: NodesFile,
+        append_only: AppendOnlyFile,
+        system: System = SYSTEM,
+    ) -> None:
+        super().__init__(server, log, append_only, system)
+        self.nodes_file = nodes_file
+        self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
+        self.cluster_driver.on_resting_tick = self._share_tick
+
+    def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
+        config = self.server.config
+        recall_shard(self.server.context, saved)
+        self.bus = Bus(self.cluster_driver, self.nursery, BusGuard(config, certificates, self.log))
+        self._configure_bus()
+        config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)
+        config.on_change(["tls-cluster", "cluster-secret"], self.bus.drop_links)
+        self.primary_connection.awaits_save = self._awaits_save
+        self.plain_links = PlainLinks(self.reactor, certificates)
+        self._start_shared_state()
+
+    def _configure_bus(self) -> None:
+        self.bus.send_buffer_limit = self.server.config.cluster_link_sendbuf_limit
+        self.bus.source_ip = self.server.config.bind_source_addr
+
+    def _start_shared_state(self) -> None:
+        """Apply the shared users and directives, before any client or loading. Raises LoadingFailed."""
+        shared = self.server.shared_state
+        shared.store.file = SharedFile(self.nodes_file.path, self.append_only.directory.disk)
+        try:
+            shared.start()
+        except DirectiveError as error:
+            raise LoadingFailed(str(error)) from None
+
+    def _after_loading(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> None:
+        machine = self._join_cluster(saved, sockets.bus)
+        self.server.link_buffer = self.bus.link_buffer
+        self.nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.rest)
+        self.migration_driver = MigrationDriver(
+            self.server, self.finish_turn, self.nursery, certificates, self.append_only.appender
+        )
+
+    def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
+        """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""
+        server = self.server
+        settings = apply_config(server.config, ClusterSettings())
+        cluster = join_cluster(server, settings, server.rng, saved, self.system.steady_ms())
+        saves = NodesFileSaves(
+            cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
+        )
+        self.use_nodes_file_saves(saves)
+        self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
+        server.replication.markers.noted = self._boot_note.load()
+        cluster.data_loaded()
+        known = "No cluster configuration found" if saved is None else "Node configuration loaded"
+        self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
+        for sock in listening:
+            self.nursery.start_soon(accept_forever, sock, self.bus.accept)
+        self.nursery.start_soon(self.cluster_driver.run_ticks, self.bus, saves)
+        return cluster.machine
+
+    def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
+        """Write nodes.conf through `saves`, and make it durable before any data file."""
+        self.config_saves = saves
+        self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
+        saves.replace_data_files = self._replace_data_files
+
+    def _awaits_save(self) -> bool:
+        return self.config_saves is not None and self.config_saves.must_be_durable
+
+    def _replace_data_files(self) -> None:
+        if self.server.config.appendonly:
+            self.append_only.replace()
+        if not self.snapshots.replace():
+            raise OSError(f"{self.snapshots.path} must be replaced first")
+
+    def _simulate_partition(self, node_ids: Collection[str]) -> None:
+        self.cluster_driver.simulate_partition(node_ids)
+        self.plain_links.simulate_partition(node_ids)
+
+    def _review_rest(self) -> None:
+        super()._review_rest()
+        self.cluster_driver.is_resting = self.rest.is_resting
+
+    def _share_tick(self) -> None:
+        if self.system.steady_ms() - self._last_cron_ms >= 1000 * (RESTING_CRON_SECONDS - CRON_SECONDS):
+            self._wake_cron()
+
+    def _end_rest(self) -> None:
+        self.cluster_driver.end_rest()
+        super()._end_rest()

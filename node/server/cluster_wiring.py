@@ -1,0 +1,99 @@
+"""Adds the parts of cluster mode to a `Server`. A standalone node imports none of them."""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+
+from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.reports import LinkBuffer
+from shoal.cluster.routing import sole_owner
+from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.state.restoring import restore_view
+from shoal.cluster.state.saved import SavedConfig
+from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
+from shoal.node.server.cluster.layout_steps import LayoutSteps
+from shoal.node.server.cluster.loading_replicas import LoadingReplicas
+from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
+from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
+from shoal.node.server.cluster.trial_login import TrialLogin
+from shoal.node.server.durable.durable_mode import DurableMode
+from shoal.node.server.reasons import health_check
+from shoal.node.server.reasons.table import REASONS
+from shoal.node.server.server import Server
+from shoal.node.server.state.context import ServerContext
+
+
+def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
+    """Like a Sentinel that restarts, a node that loads names the primary that it knew last.
+
+    If that was the node itself, it cannot tell who has taken over.
+    """
+    if saved is not None and context.config.cluster_single_shard:
+        view = restore_view(saved, context.keyspace.steady_ms)
+        context.saved_view = None if sole_owner(view) in (None, view.myself) else view
+
+
+def join_cluster(
+    server: Server, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
+) -> ClusterMode:
+    """Start the cluster state machine, from the contents of nodes.conf if there are any."""
+    server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
+    data_shard = server.replication.provenance.recorded_shard
+    dataset = KeyCounts(server.keyspace, server.config)
+    machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
+    health = partial(health_check.check, [each for each in REASONS if each.health], server)
+    server.cluster = ClusterMode(
+        server.context,
+        machine,
+        server.replication,
+        server.propagation,
+        server.blocked_on_keys,
+        server.postponed,
+        server.pubsub,
+        health,
+        server.sentinel_pubsub,
+    )
+    _create_slot_migrations(server, server.cluster)
+    _apply_durable_mode(server)
+    server.cluster.on_durable_mode_changed = partial(_apply_durable_mode, server)
+    return server.cluster
+
+
+def _apply_durable_mode(server: Server) -> None:
+    assert server.cluster is not None
+    if server.cluster.machine.terms is not None and server.durable is None:
+        server.durable = DurableMode(
+            server.context, server.cluster, server.replication, server.blocked, server.aof
+        )
+    elif server.cluster.machine.terms is None and server.durable is not None:
+        server.durable.turn_off()
+        server.durable = None
+
+
+def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
+    context = server.context
+    propagation = server.propagation
+    journal = Journal(context, cluster, propagation, server.aof, server.replication.loaded_handoffs)
+    server.slot_migrations = SlotMigrations(
+        context,
+        cluster,
+        journal,
+        server.table,
+        server.replay,
+        propagation,
+        server.blocked_on_keys,
+        server.rdb,
+        server.eviction,
+        server.pop_log,
+    )
+    server.replication.on_acknowledged = server.slot_migrations.wake
+    links = server.slot_migrations.links
+    cluster.loading_replicas = LoadingReplicas(links)
+    cluster.trial_login = TrialLogin(context, links)
+    server.shard_queries = ShardQueries(context, cluster.view, links, server.table, server.blocked)
+    cluster.topology_watchers.append(server.follow_cluster)
+    server.shared_state.join(cluster.view, links)
+    cluster.take_layout_step = LayoutSteps(context, cluster, server.slot_migrations, server.shared_state).take
+    server.prepare_plain_port()  # its routes must not wait for the first tick
