@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import runpy
+import shutil
 import socket
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -121,6 +124,22 @@ def test_the_image_runs_the_server_itself_and_not_as_root() -> None:
     assert re.search(r"^USER [1-9]\d*:[1-9]\d*$", stage.split("FROM ")[-1], re.MULTILINE)
     assert re.search(r"^HEALTHCHECK .* CMD \[\"shoal-health\"\]$", stage, re.MULTILINE)
     assert 'CMD ["redis-server"]' in stage
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+def test_a_checkout_on_windows_changes_no_line_endings(tmp_path: Path) -> None:
+    files = {
+        ".gitattributes": (ROOT / ".gitattributes").read_bytes(),
+        "shoal-entrypoint": (DEPLOY / "image" / "shoal-entrypoint").read_bytes(),
+        "recorded.aof": b"*1\r\n$4\r\nPING\r\n",
+    }
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    for command in ("init --quiet", "add --force .", "checkout-index --all --prefix=copy/"):
+        git = ["git", "-c", "core.autocrlf=true", *command.split()]
+        # In a Git hook, inherited variables would name the project's own repository.
+        subprocess.run(git, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, check=True)
+    assert {name: (tmp_path / "copy" / name).read_bytes() for name in files} == files
 
 
 def test_dockerignore_allows_every_copied_source() -> None:
