@@ -22,7 +22,10 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is not ready, and /ready says why."}
       - alert: ShoalPrimaryWithoutReplica
-        expr: redis_connected_slaves{job="shoal"} == 0 and on (instance) redis_instance_info{role="master"}
+        # Spares and witnesses are primaries without slots, and need no replica.
+        expr: >-
+          redis_connected_slaves{job="shoal"} == 0 and on (instance) redis_instance_info{role="master"}
+          unless on (instance) shoal_owned_slots == 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has no replica that could take over."}

@@ -84,6 +84,8 @@ def _replicas(server: Server) -> Iterator[Metric]:
 
 def _cluster(server: Server) -> Iterator[Metric]:
     if server.cluster is not None:
+        slots = Metric("shoal_owned_slots", "gauge", "The number of hash slots that this node owns.")
+        yield slots.add(server.cluster.view.myself.slot_count)
         for line in cluster_info_text(server, server.cluster).decode().splitlines():
             field, _, value = line.partition(":")
             if field.startswith("cluster_") and (value in _STATES or value.isdigit()):

@@ -16,6 +16,7 @@ import pytest
 from tests.peers import EXPORTER, EXPORTER_DASHBOARD, PROMETHEUS, PROMTOOL, needs
 from tests.ports import HOST, free_port
 from tests.processes.cluster_load import Connection
+from tests.processes.fleet import SECRET, has_layout
 from tests.processes.metrics import get, parse, series
 from tests.processes.nodes import Node, form_cluster, running_node, wait_until
 
@@ -210,3 +211,59 @@ def test_prometheus_has_data_for_every_panel_and_notices_a_dead_node(
     with serving(port, PROMETHEUS, f"--config.file={config}", f"--storage.tsdb.path={tmp_path / 'data'}"):
         for query in queries:
             wait_until(lambda query=query: has_data(query), query)
+
+
+def assert_alerts(nodes: list[Node], expected: dict[str, list[Node]], folder: Path) -> None:
+    """Check all alerts that would fire if the nodes' metrics stayed as they are for ten minutes."""
+    rules = MONITORING / "alerts.yaml"
+    samples = []
+    for node in nodes:
+        for (name, labels), value in parse(scrape(node)).items():
+            pairs = [*labels, ("job", "shoal"), ("instance", node.address)]
+            selector = ",".join(f'{label}="{text}"' for label, text in pairs)
+            samples.append({"series": f"{name}{{{selector}}}", "values": f"{value:f}+0x10"})
+    firing = [
+        {"labels": f'{{alertname="{name}",instance="{node.address}"}}', "value": 1}
+        for name, affected in expected.items()
+        for node in affected
+    ]
+    query = {"expr": "count by (alertname, instance) (ALERTS)", "eval_time": "10m", "exp_samples": firing}
+    test = {"interval": "1m", "input_series": samples, "promql_expr_test": [query]}
+    file = folder / "test.yaml"
+    file.write_text(json.dumps({"rule_files": [str(rules)], "tests": [test]}))
+    subprocess.run([PROMTOOL, "test", "rules", file], check=True)
+
+
+@needs(PROMTOOL)
+def test_a_healthy_cluster_raises_no_alert(nodes: list[Node], tmp_path: Path) -> None:
+    assert_alerts(nodes, {}, tmp_path)
+
+
+@needs(PROMTOOL)
+@pytest.mark.parametrize("witness", ["no", "yes"], ids=["spare", "witness"])
+def test_only_a_primary_with_data_needs_a_replica(tmp_path: Path, witness: str) -> None:
+    nodes = [Node(tmp_path / str(number)) for number in range(3)]
+    options = ("--cluster-enabled", "yes", "--cluster-secret", SECRET, "--cluster-layout", "1", "1")
+    options += ("--cluster-seeds", *(node.address for node in nodes))
+    with ExitStack() as stack:
+        for node, is_witness in zip(nodes, ("no", "no", witness), strict=True):
+            node.directives = (*options, "--cluster-witness", is_witness, "--metrics-port", str(free_port()))
+            stack.callback(node.kill)
+            node.start()
+        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
+        wait_until(
+            lambda: all(get(metrics_port(node), "/ready")[0] == 200 for node in nodes), "all are ready"
+        )
+        assert_alerts(nodes, {}, tmp_path)
+
+        (primary,) = (node for node in nodes if node.info()["connected_slaves"] == "1")
+        (replica,) = (node for node in nodes if node.info()["role"] == "slave")
+        replica.kill()
+        wait_until(lambda: primary.info()["connected_slaves"] == "0", "the replica is gone")
+        assert_alerts([primary], {"ShoalPrimaryWithoutReplica": [primary]}, tmp_path)
+
+
+@needs(PROMTOOL)
+def test_a_standalone_server_needs_a_replica(tmp_path: Path) -> None:
+    with running_node(tmp_path, "--metrics-port", str(free_port())) as node:
+        assert_alerts([node], {"ShoalPrimaryWithoutReplica": [node]}, tmp_path)
