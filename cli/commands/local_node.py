@@ -12,13 +12,14 @@ from shoal.cli.local.membership import claimants_of
 from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.ports import node_at, require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
-from shoal.cli.local.state import LocalCluster, ProcessIdentity, locked, require_state
+from shoal.cli.local.state import LocalCluster, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve
 from shoal.cli.tasks import until
 from shoal.cluster.slots import home_slot
+from shoal.support.processes import ProcessIdentity
 
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 

@@ -13,7 +13,7 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of, url_of
 from shoal.cli.local.membership import read_membership
-from shoal.cli.local.state import NO_PROCESS, LocalCluster, ProcessIdentity, require_state
+from shoal.cli.local.state import NO_PROCESS, LocalCluster, require_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
@@ -22,6 +22,7 @@ from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.readiness import is_serving, read_state
 from shoal.cli.topology.reports import describe_local, slots_or_primary
 from shoal.cli.topology.views import LiveNode
+from shoal.support.processes import ProcessIdentity
 
 Answer = TypeVar("Answer")
 

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
-from shoal.cli.local.state import OUTPUT_FILE, ProcessIdentity, start_of
+from shoal.cli.local.state import OUTPUT_FILE
+from shoal.support.processes import identify
 
 LAUNCHER = (sys.executable, "-P", "-m", "shoal.node.runtime.launcher")
 _UNKNOWN_STATUS = 255
@@ -36,7 +37,7 @@ class ForkedNode:
     def __init__(self, pid: int, channel: socket.socket, on_exit: Callable[[], None]) -> None:
         self.pid = pid
         self.returncode: int | None = None
-        self._identity = ProcessIdentity(pid, start_of(pid) or "")
+        self._identity = identify(pid)
         self._channel = channel
         self._on_exit = on_exit
         self._lock = Lock()

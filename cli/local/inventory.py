@@ -14,12 +14,12 @@ from shoal.cli.local.state import (
     NO_PROCESS,
     STATE_FILE,
     LocalCluster,
-    ProcessIdentity,
     default_root,
     folder_in_use,
     load_state,
     read_index,
 )
+from shoal.support.processes import ProcessIdentity
 
 
 @dataclass(frozen=True, slots=True)

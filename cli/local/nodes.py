@@ -27,19 +27,18 @@ from shoal.cli.local.state import (
     OUTPUT_FILE,
     SETTINGS_FILE,
     LocalCluster,
-    ProcessIdentity,
     is_saving,
     locked,
     log_tail,
     node_directory,
     require_state,
-    start_of,
     writing_to,
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
 from shoal.cli.local.unsaved import explain_unsaved, find_unsaved
 from shoal.cli.tasks import POLL_SECONDS, until
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
+from shoal.support.processes import ProcessIdentity, identify
 
 STOP_TIMEOUT = 15.0
 EXIT_SECONDS = 3.0
@@ -85,7 +84,7 @@ class LocalNodes:
                 "name the server with --server or SHOAL_SERVER"
             ) from problem
         self._children.update(zip(ports, children, strict=True))
-        identities = (ProcessIdentity(child.pid, start_of(child.pid) or "") for child in children)
+        identities = (identify(child.pid) for child in children)
         return dict(zip(ports, identities, strict=True))
 
     def _prepare(self, port: int) -> Launch:
@@ -159,7 +158,7 @@ class LocalNodes:
     async def stop(self) -> None:
         """Stop all nodes, including those that `shoal restart` has replaced."""
         running = [child for child in self._children.values() if child.poll() is None]
-        own = {ProcessIdentity(child.pid, start_of(child.pid) or "") for child in running}
+        own = {identify(child.pid) for child in running}
         with trio.CancelScope(shield=True):
             await stop_processes(self._directory, list(own.union(self._recorded())))
         for child in running:

@@ -18,7 +18,6 @@ from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.state import (
     SETTINGS_FILE,
     LocalCluster,
-    ProcessIdentity,
     locked,
     node_directory,
     require_state,
@@ -29,6 +28,7 @@ from shoal.cli.local.storage_switch import switch
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of
+from shoal.support.processes import ProcessIdentity
 
 
 def require_restartable(cluster: LocalCluster) -> None:

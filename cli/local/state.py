@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import signal
-import subprocess
-import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
@@ -18,6 +15,7 @@ from typing import Any
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
 from shoal.cli.network.addresses import Address
+from shoal.support.processes import ProcessIdentity
 
 FIRST_PORT = 7000
 STATE_FILE = "cluster.json"
@@ -25,57 +23,7 @@ LOG_FILE = "node.log"
 OUTPUT_FILE = "output.log"
 CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
-_UTC = " UTC"
 _LOCKED: ContextVar[Path | None] = ContextVar("locked", default=None)
-
-
-@dataclass(frozen=True, slots=True)
-class ProcessIdentity:
-    """A pid with the start time of its process, which detects reuse of the pid."""
-
-    pid: int
-    started: str
-    is_asleep: bool = field(default=False, compare=False)
-    """`shoal run` pauses a node without a signal, so the system does not know of it."""
-
-    def is_alive(self) -> bool:
-        return start_of(self.pid, self._is_local_time) == self.started
-
-    def is_paused(self) -> bool:
-        if self.is_asleep:
-            return self.is_alive()
-        return _inspect(self.pid, self._is_local_time) == ("T", self.started)
-
-    @property
-    def _is_local_time(self) -> bool:
-        """Without /proc, earlier releases recorded the start in the user's time zone and language."""
-        return not self.started.endswith(_UTC)
-
-    def working_directory(self) -> Path:
-        """Raises OSError."""
-        if sys.platform == "linux":
-            return Path(f"/proc/{self.pid}/cwd").readlink()
-        import psutil  # installed only on systems without /proc
-
-        try:
-            return Path(psutil.Process(self.pid).cwd())
-        except psutil.Error as problem:
-            raise OSError(str(problem)) from problem
-
-    def terminate(self) -> None:
-        """Ask the process to exit, even if it is paused."""
-        self.signal(signal.SIGTERM)
-        self.signal(signal.SIGCONT)
-
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal, unless the process has exited or its pid was reused."""
-        if self.is_alive():
-            try:
-                os.kill(self.pid, number)
-            except ProcessLookupError:
-                return
-
-
 NO_PROCESS = ProcessIdentity(0, "")
 
 
@@ -314,37 +262,6 @@ def writing_to(directory: Path) -> Iterator[None]:
         raise CliError(
             f"cannot write to {directory} ({problem.strerror}); choose another folder with --dir"
         ) from problem
-
-
-def start_of(pid: int, is_local_time: bool = False) -> str | None:
-    """Return the start time of a process, or None if it does not exist or is a zombie."""
-    found = _inspect(pid, is_local_time)
-    return found[1] if found and found[0] not in "ZX" else None
-
-
-def _inspect(pid: int, is_local_time: bool) -> tuple[str, str] | None:
-    """Return the state letter and the start time of a process."""
-    try:
-        status = Path(f"/proc/{pid}/stat").read_text(errors="replace")
-    except FileNotFoundError:
-        return None if Path("/proc/self/stat").exists() else _inspect_by_ps(pid, is_local_time)
-    except OSError:
-        return None
-    # The program's name, in parentheses, may itself hold spaces and parentheses.
-    fields = status.rpartition(")")[2].split()
-    state, threads, ticks = fields[0], int(fields[17]), fields[19]
-    if state == "Z" and threads > 1:  # the ports stay taken until the last thread has exited
-        state = "R"
-    return state, f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()}:{ticks}"
-
-
-def _inspect_by_ps(pid: int, is_local_time: bool) -> tuple[str, str] | None:
-    """`_inspect` for systems without /proc."""
-    command = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
-    variables, zone = ({}, "") if is_local_time else ({"TZ": "UTC", "LC_ALL": "C"}, _UTC)
-    done = subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | variables)
-    answer = done.stdout.split(maxsplit=1)
-    return (answer[0][0], answer[1].strip() + zone) if len(answer) == 2 else None
 
 
 def node_directory(directory: Path, port: int) -> Path:

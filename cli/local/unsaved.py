@@ -8,16 +8,10 @@ from pathlib import Path
 from shlex import quote
 
 from shoal.cli.errors import CliError
-from shoal.cli.local.state import (
-    LocalCluster,
-    ProcessIdentity,
-    load_state,
-    log_tail,
-    node_directory,
-    was_renamed,
-)
+from shoal.cli.local.state import LocalCluster, load_state, log_tail, node_directory, was_renamed
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
+from shoal.support.processes import ProcessIdentity
 
 _CANNOT_SAVE = "Errors trying to shut down the server"
 _FULL_BYTES = 1 << 20

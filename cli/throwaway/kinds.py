@@ -19,8 +19,8 @@ from shoal.cli.local.input_files import with_absolute_files
 from shoal.cli.local.shared_port import SOCKET_FILE
 from shoal.cli.local.state import NO_PROCESS, STATE_FILE, LocalCluster, node_directory
 from shoal.cli.network.addresses import LOCAL_HOST
-from shoal.cli.throwaway.process_tree import identify
 from shoal.cli.topology.databases import FIRST_DATABASE
+from shoal.support.processes import identify
 
 _SET_BY_OPTIONS = ("port", "cluster-port", "unixsocket", "dir", "logfile", "requirepass", "cluster-enabled")
 

@@ -14,9 +14,9 @@ from typing import IO, NoReturn
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import VARIABLE
-from shoal.cli.local.state import ProcessIdentity
 from shoal.cli.throwaway import process_tree
 from shoal.cli.throwaway.door import encode, result_of
+from shoal.support.processes import ProcessIdentity
 
 _CANNOT_RUN, _NOT_FOUND, _SIGNALED = 126, 127, 128
 """The statuses that shells use."""

@@ -11,7 +11,8 @@ import sys
 import pytest
 
 import shoal
-from shoal.cli.throwaway.process_tree import _parents, identify
+from shoal.cli.throwaway.process_tree import _parents
+from shoal.support.processes import identify
 from tests.cli.runs import ONLY_INSIDE_A_RUN, Place
 from tests.patience import DEADLINE_SECONDS, attempts
 

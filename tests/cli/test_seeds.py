@@ -10,9 +10,10 @@ import pytest
 import trio
 
 from shoal.cli.errors import ConnectionLostError
-from shoal.cli.local.state import LocalCluster, ProcessIdentity, save_state, start_of
+from shoal.cli.local.state import LocalCluster, save_state
 from shoal.cli.network.addresses import Address, Seeds, parse_seeds
 from shoal.cli.network.client import Credentials, connect
+from shoal.support.processes import identify
 from tests.cli.conftest import shoal, shoal_process
 from tests.cli.mock_server import mock_server, nodes_reply
 from tests.ports import HOST, free_port
@@ -53,7 +54,7 @@ def test_the_first_node_that_answers_is_asked() -> None:
 
 def record(root: Path, port: int) -> None:
     """Record a running cluster as `shoal up` does, with this process as its node."""
-    own = ProcessIdentity(os.getpid(), start_of(os.getpid()) or "")
+    own = identify(os.getpid())
     save_state(root / "shoal" / str(port), LocalCluster(HOST, (port,), 1, 0, formed=True, processes=(own,)))
 
 

@@ -17,7 +17,7 @@ import redis
 import trio
 
 import shoal
-from shoal.cli.local.state import start_of
+from shoal.support.processes import start_of
 from tests.patience import DEADLINE_SECONDS, attempts
 
 pytestmark = pytest.mark.processes

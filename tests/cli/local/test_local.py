@@ -17,7 +17,8 @@ import redis.cluster
 import trio
 
 from shoal.cli.local.nodes import STOP_TIMEOUT, until_stopped
-from shoal.cli.local.state import ProcessIdentity, load_state, save_state, start_of
+from shoal.cli.local.state import load_state, save_state
+from shoal.support.processes import ProcessIdentity, start_of
 from tests.cli.conftest import (
     HOST,
     SHOAL_SERVER,

@@ -18,17 +18,11 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local import ports, startup
-from shoal.cli.local.state import (
-    LocalCluster,
-    ProcessIdentity,
-    load_state,
-    require_state,
-    save_state,
-    start_of,
-)
+from shoal.cli.local.state import LocalCluster, load_state, require_state, save_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.node.implementation import IS_COMPILED
+from shoal.support.processes import identify
 from tests.cli.conftest import HOST, ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.local.test_local import read_document
 from tests.cli.local.test_local_safety import AOF
@@ -54,7 +48,7 @@ def root(tmp_path, monkeypatch):
 
 def record(root: Path, first: int, *, count: int = 1, is_running: bool = False) -> Path:
     """Record a cluster, or on 6379 a standalone server. This process stands for its nodes."""
-    own = (ProcessIdentity(os.getpid(), start_of(os.getpid()) or ""),) * count * is_running
+    own = (identify(os.getpid()),) * count * is_running
     nodes = tuple(range(first, first + count))
     save_state(root / str(first), LocalCluster(HOST, nodes, count, 0, True, own, standalone=first == 6379))
     return root / str(first)

@@ -17,9 +17,10 @@ import pytest
 from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
 from shoal.cli.local.selection import select, to_connect, to_delete
-from shoal.cli.local.state import LocalCluster, ProcessIdentity, require_state, save_state, start_of
+from shoal.cli.local.state import LocalCluster, require_state, save_state
 from shoal.cli.running import parse_arguments
 from shoal.cli.shell.session import Session
+from shoal.support.processes import ProcessIdentity, identify, start_of
 from tests.cli.conftest import eventually, shoal
 from tests.ports import HOST
 
@@ -42,7 +43,7 @@ class Machine:
         home.mkdir(parents=True)
         child = self._cleanup.enter_context(subprocess.Popen(["sleep", "600"], cwd=home))
         self._cleanup.callback(child.kill)
-        return ProcessIdentity(child.pid, start_of(child.pid) or "")
+        return identify(child.pid)
 
 
 @pytest.fixture

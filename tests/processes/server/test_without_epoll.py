@@ -61,6 +61,6 @@ def test_other_clients_are_served_during_a_long_pipeline(node) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 def test_the_stand_in_for_macos_has_ps_although_the_machine_has_none(tmp_path) -> None:
-    code = "import os; from shoal.cli.local.state import start_of; assert start_of(os.getpid())"
+    code = "import os; from shoal.support.processes import start_of; assert start_of(os.getpid())"
     environment = {**os.environ, "PYTHONPATH": str(WITHOUT_LINUX), "PATH": str(tmp_path)}
     subprocess.run([sys.executable, "-c", code], env=environment, check=True)

@@ -7,9 +7,9 @@ at once, whoever has caused it, and the cluster need not agree on anything.
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import suppress
-from pathlib import Path
+
+from shoal.support.processes import running_since
 
 Rank = tuple[int, ...]
 
@@ -17,7 +17,7 @@ Rank = tuple[int, ...]
 class Roster:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._myself = os.getpid(), _running_since(os.getpid()) or 0
+        self._myself = os.getpid(), running_since(os.getpid()) or 0
         self._ranks: dict[tuple[int, int], Rank] = {}
         """By the pid and the start of a process, because pids are reused."""
         self._offset = 0
@@ -34,7 +34,7 @@ class Roster:
         for pid, started in sorted(self._ranks, key=self._ranks.__getitem__):
             if (pid, started) == self._myself:
                 break
-            if _running_since(pid) == started:
+            if running_since(pid) == started:
                 return False
         return True
 
@@ -45,19 +45,3 @@ class Roster:
             self._offset += len(record) + 1
             pid, started, *rank = map(int, record.rpartition(b"[")[2].split())
             self._ranks[pid, started] = tuple(rank)
-
-
-def _running_since(pid: int) -> int | None:
-    """When a process started, or None if it is paused or has ended."""
-    if sys.platform == "linux":
-        with suppress(OSError):
-            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            return None if fields[0] in b"TtZX" else int(fields[19])
-    else:
-        import psutil  # installed only on systems without /proc
-
-        with suppress(psutil.Error, OSError):
-            process = psutil.Process(pid)
-            if process.status() not in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE):
-                return int(process.create_time())
-    return None
