@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.processes.nodes import SHOAL, Node
+from tests.processes.nodes import SHOAL, Node, wait_until
 
 SECRET = "0123456789abcdef"
 
@@ -47,3 +47,24 @@ def is_formed(nodes: Sequence[Node]) -> bool:
         if (info["cluster_state"], info["cluster_known_nodes"]) != ("ok", str(len(nodes))):
             return False
     return all(node.info("replication").get("master_link_status") != "down" for node in nodes)
+
+
+def owner_of(slot: int, nodes: Sequence[Node], asked: Node) -> Node | None:
+    """Return the primary that has the slot in the view of `asked`."""
+    ports = [
+        primary[1] for first, last, primary, *_ in asked.ask("CLUSTER", "SLOTS") if first <= slot <= last
+    ]
+    return next((node for node in nodes if node.port in ports), None)
+
+
+def migrate_slots(nodes: Sequence[Node], first: int, last: int, target: Node) -> None:
+    """Move a range of slots atomically, and wait until all nodes know of it."""
+
+    def is_done(node: Node) -> bool:
+        is_idle = node.cluster_info()["cluster_slot_migration_active_tasks"] == "0"
+        return is_idle and owner_of(first, nodes, node) is target
+
+    source = owner_of(first, nodes, target)
+    assert source is not None
+    source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.ask("CLUSTER", "MYID"))
+    wait_until(lambda: all(map(is_done, nodes)), "the slots have moved")

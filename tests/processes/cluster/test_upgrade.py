@@ -1,15 +1,16 @@
-"""A self-managing durable cluster of Shoal 0.3, which has no cluster record, is upgraded node by node."""
+"""Clusters of earlier releases are upgraded node by node. Shoal 0.3 has no cluster record, but 0.4 has."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import ExitStack
 
 import pytest
 
 from shoal.cluster.slots import key_slot
 from tests.processes.cluster.test_upkeep import DURABLE, connect, writing
-from tests.processes.fleet import has_layout, running_fleet
-from tests.processes.nodes import SHOAL, Node, wait_until
+from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
+from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
 from tests.processes.releases import unpack_server
 
 pytestmark = pytest.mark.processes
@@ -70,3 +71,50 @@ def test_an_upgrade_loses_no_write_and_then_a_spare_replaces_a_lost_node(tmp_pat
         wait_until(lambda: primaries_keep_the_record(others), "the successor is a keeper")
         with connect(others) as client:
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+
+
+def test_the_record_of_0_4_stays_in_force_through_an_upgrade_with_migrations(tmp_path):
+    released = unpack_server("81a858dc", tmp_path)
+    with running_fleet(tmp_path, 3, 1, *DURABLE, command=released) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        # Shard by shard, so that slots move between the releases in both directions.
+        by_port = {node.port: node for node in nodes}
+        shards = sorted(nodes[0].ask("CLUSTER", "SLOTS"))
+        order = [by_port[member[1]] for shard in shards for member in reversed(shard[2:])]
+        steps = [(node, SHOAL) for node in order]
+        steps.append((order[0], released))  # a rollback reads the new files
+        with writing(nodes) as acknowledged:
+            for number, (node, command) in enumerate(steps):
+                restart(node, command)
+                wait_for_writes(nodes, acknowledged)
+                wait_until(lambda: primaries_keep_the_record(nodes), "the record is in force")
+                migrate_slots(nodes, 5400, 5460, owner_of(0 if number % 2 else 8000, nodes, node))
+        with connect(nodes) as client:
+            assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+
+
+def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_of_the_manual(tmp_path):
+    released = unpack_server("81a858dc", tmp_path)
+    directives = ("--cluster-enabled", "yes", "--save", "", "--repl-diskless-sync-delay", "0")
+    nodes = [Node(tmp_path / str(number), directives=directives, command=released) for number in range(4)]
+    values = {number: b"%d" % number for number in range(100)}
+
+    def upgrade(node: Node) -> None:
+        wait_until(lambda: node.info()["role"] == "slave" and is_formed(nodes), "it is a replica")
+        restart(node, SHOAL)
+        wait_until(lambda: is_formed(nodes), "it has synced")
+
+    with ExitStack() as stack:
+        for node in nodes:
+            stack.callback(node.kill)
+            node.start()
+        form_cluster(nodes, 2)
+        with connect(nodes) as client:
+            client.mset_nonatomic(values)
+        for replica in nodes[2:]:
+            upgrade(replica)
+        for primary, replica in zip(nodes[:2], nodes[2:], strict=True):
+            replica.ask("CLUSTER", "FAILOVER")
+            upgrade(primary)
+        with connect(nodes) as client:
+            assert client.mget_nonatomic(list(values)) == list(values.values())

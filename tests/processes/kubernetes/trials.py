@@ -14,7 +14,7 @@ from tests.processes.kubernetes.deployment import Deployment, ask
 from tests.processes.pods import MANIFESTS, SECRETS
 from tests.processes.releases import GIT
 
-RELEASES = ("569ee32", "254432aa", "8cb61e9f")
+RELEASES = ("569ee32", "254432aa", "8cb61e9f", "81a858dc")
 """Those that have manifests, oldest first."""
 
 

@@ -3,6 +3,7 @@
 Each archive has the folders 0 to 4 of a cluster: a primary, its two replicas, and two more primaries.
 A folder has nodes.conf, a snapshot and an AOF. The two have the same data, so either can be loaded.
 The mode "layout" has a killed durable cluster of layout `3 1` with a spare. Its first shard is 0 and 1.
+The mode "record" is the same after some slot migrations, which the cluster record lists.
 """
 
 from pathlib import Path
@@ -14,6 +15,9 @@ MODES = {
     "durable-killed": {"cluster_durable_replicas": 1, "appendfsync": "always"},
 }
 """The directives of the first shard. Its nodes were shut down, except in the last mode."""
+
+MOVED_SLOTS = ((100, 100), (200, 209), (300, 301))
+"""In the mode "record", each range has left the first shard in a migration of its own."""
 
 WRITES = [
     ("SET", "{b}string", "value", "PXAT", 4_000_000_000_000),

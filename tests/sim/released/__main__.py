@@ -14,10 +14,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.ports import HOST
-from tests.processes.fleet import has_layout, running_fleet
+from tests.processes.fleet import has_layout, migrate_slots, running_fleet
 from tests.processes.nodes import Node, wait_until
 from tests.processes.releases import unpack_server
-from tests.sim.released import FOLDER, MODES, WRITES
+from tests.sim.released import FOLDER, MODES, MOVED_SLOTS, WRITES
 
 SLOTS = {0: (0, 5460), 3: (5461, 10922), 4: (10923, 16383)}
 
@@ -61,13 +61,15 @@ def _anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return None if entry.name.endswith(("log", ".reserve", ".boot")) else entry
 
 
-def _run_layout(home: Path, command: tuple[str, ...]) -> list[Node]:
+def _run_layout(mode: str, home: Path, command: tuple[str, ...]) -> list[Node]:
     directives = ("--appendonly", "yes", "--cluster-durable-replicas", "1")
     with running_fleet(home, 3, 1, *directives, spares=1, command=command) as nodes:
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
         by_port = {node.port: node for node in nodes}
         shard = [by_port[each[1]] for each in min(nodes[0].ask("CLUSTER", "SLOTS"))[2:]]
         wait_until(lambda: all(map(_is_ready, shard)), "the shard serves")
+        for first, last in MOVED_SLOTS if mode == "record" else ():
+            migrate_slots(nodes, first, last, by_port[max(nodes[0].ask("CLUSTER", "SLOTS"))[2][1]])
         _fill(shard)
         for node in shard:
             node.ask("SAVE")
@@ -100,7 +102,7 @@ def _run(mode: str, home: Path, command: tuple[str, ...]) -> list[Node]:
 
 def write(commit: str, mode: str, home: Path) -> None:
     command = unpack_server(commit, home)
-    nodes = _run_layout(home, command) if mode == "layout" else _run(mode, home, command)
+    nodes = _run_layout(mode, home, command) if mode in ("layout", "record") else _run(mode, home, command)
     with tarfile.open(FOLDER / f"{commit}-{mode}.tar.gz", "w:gz") as archive:
         for number, node in enumerate(nodes):
             archive.add(node.directory, str(number), filter=_anonymous)

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.voters.keepers import is_in_force
 from tests.processes.fleet import SECRET
 from tests.sim.failover.test_kept_copies import kept_key_counts, restart_empty_and_serve, stop, wait_for_sync
@@ -17,11 +18,16 @@ from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import File
-from tests.sim.released import FOLDER, MODES, READS
+from tests.sim.released import FOLDER, MODES, MOVED_SLOTS, READS
 from tests.sim.scheduler import Scheduler
 
-DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa")]
-DURABLE = [f"{commit}-{mode}" for commit in ("569ee32", "254432aa") for mode in ("durable", "durable-killed")]
+DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa", "81a858dc")]
+DURABLE = [
+    f"{commit}-{mode}"
+    for commit in ("569ee32", "254432aa", "81a858dc")
+    for mode in ("durable", "durable-killed")
+]
+LAYOUT = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
 
 pytestmark = [pytest.mark.parametrize("files", ["snapshot", "aof"]), pytest.mark.smoke]
 
@@ -108,9 +114,9 @@ def test_a_replica_that_returns_to_an_unrelated_primary_keeps_its_keys(name, fil
     assert kept_key_counts(replica) == [6]
 
 
-def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(files):
-    directives = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
-    cluster = Upgraded("8cb61e9f-layout", files, 7, **directives)
+@pytest.mark.parametrize("name", ["8cb61e9f-layout", "81a858dc-record"])
+def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(name, files):
+    cluster = Upgraded(name, files, 7, **LAYOUT)
     cluster.shards = [cluster.nodes[:2]]
     cluster.start()
     cluster.assert_has_the_data()
@@ -119,3 +125,16 @@ def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(files):
     cluster.run_until(lambda: all(len(node.view.nodes) == 6 for node in cluster.alive), "it is replaced")
     cluster.assert_has_the_data()
     assert cluster.ask(cluster.owner_of(0), "SET", "{b}new", "value") == "OK"
+
+
+def test_the_cluster_record_keeps_its_keepers_shards_and_migrations(files):
+    cluster = Upgraded("81a858dc-record", files, 7, **LAYOUT)
+    first = cluster.nodes[0]
+    first.start()  # alone, so that all it knows comes from its file
+    cluster.run(100)
+    record = first.view.record
+    assert len(record.keepers.ids) == len(record.shards) == 3
+    moved = sorted(list(slots_of(move.slots)) for move in record.moves)
+    assert moved == [list(range(low, high + 1)) for low, high in MOVED_SLOTS]
+    cluster.start(without=first)
+    assert all(cluster.owner_of(slots[0]) is cluster.owner_of(16383) for slots in moved)
