@@ -14,7 +14,13 @@ from shoal.node.modules.search.pausing import with_pauses
 from shoal.node.modules.search.profiling import ProfiledAggregation, answer_profiled, profile_at_once
 from shoal.node.modules.search.query.explain import Explainer
 from shoal.node.modules.search.rows.paging import Pager
-from shoal.node.modules.search.schema.catalog import Catalog, check_built, is_spread, named_entry
+from shoal.node.modules.search.schema.catalog import (
+    Catalog,
+    check_built,
+    inherits_indexes,
+    is_spread,
+    named_entry,
+)
 from shoal.node.modules.search.schema.definition import TAG
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.spelling.checking import ft_spellcheck
@@ -62,7 +68,8 @@ def ft_explain(call: Call, name: bytes, *words: bytes) -> Reply:
 
 
 def ft_list(call: Call) -> Reply:
-    return SetReply(list(call.module_data(Catalog).entries))
+    catalog = call.shared_data(Catalog) if inherits_indexes(call) else call.module_data(Catalog)
+    return SetReply(list(catalog.entries))
 
 
 def ft_definitions(call: Call) -> Reply:

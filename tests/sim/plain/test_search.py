@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cluster.slots import home_slot
 from shoal.node.replication import psync_client
-from shoal.node.resp.replies import NO_REPLY
+from shoal.node.resp.replies import NO_REPLY, CommandError
 from tests.sim.plain.plain_cluster import PlainCluster, PlainConnection
 
 DEFINE = (
@@ -83,7 +83,8 @@ def test_each_database_has_its_own_names_and_a_flush_drops_only_those():
         assert client("FT.SYNDUMP", "i") == [f"s{n}", ["g"]]
         assert client.pipeline(f"FT.TAGVALS i f{n}", "FT.DICTDUMP d") == [[f"{n}"], [f"w{n}"]]
     clients[1]("FLUSHDB")
-    assert [client("FT._LIST") + client("FT._DICTLIST") for client in clients] == [["i", "d"], [], ["i", "d"]]
+    assert [len(client("FT._DEFINITIONS")) for client in clients] == [2, 0, 2]
+    assert [client("FT._DICTLIST") for client in clients] == [["d"], [], ["d"]]
     clients[0]("FLUSHDB")
     assert [client("FT._LIST") for client in clients] == [[], [], ["i"]]
     clients[0]("FLUSHALL")
@@ -179,6 +180,89 @@ def test_a_whole_database_queries_an_index_of_database_0_unless_it_has_its_own()
     spread, whole = cluster.plain(), cluster.plain(1)
     spread.pipeline("FT.CREATE i SCHEMA t TEXT", "HSET zero t tea")
     lines = "HSET one t tea", "FT.SEARCH i tea NOCONTENT", "FT.AGGREGATE i tea LOAD 1 t", "FT._LIST"
-    assert whole.pipeline(*lines)[1:] == [[1, "one"], [1, ["t", "tea"]], []]
+    assert whole.pipeline(*lines)[1:] == [[1, "one"], [1, ["t", "tea"]], ["i"]]
     assert whole.pipeline("FT.CREATE i SCHEMA u TEXT", "FT.SEARCH i tea") == ["OK", [0]]
     assert spread("FT.DROPINDEX", "i", "DD") == "OK" and whole("EXISTS", "one") == 1
+
+
+def share_index(cluster: PlainCluster, options: str = "", documents: int = 1) -> PlainConnection:
+    """Define an index in database 0, with documents there and in two whole databases. Connects to 1."""
+    cluster.move(home_slot(2), cluster.home(1))
+    cluster.plain().pipeline(f"FT.CREATE i PREFIX 1 d {options} SCHEMA t TEXT", "FT.ALIASADD alias i")
+    for database, count in enumerate((9, documents, 9)):
+        cluster.plain(database).pipeline("HSET other t x", *(f"HSET d{n} t word{n}" for n in range(count)))
+    cluster.run(500)
+    return cluster.plain(1)
+
+
+def assert_dropped(cluster: PlainCluster, keys_left: int) -> None:
+    assert [cluster.plain(database)("DBSIZE") for database in range(3)] == [10, keys_left, 10]
+    assert not any(cluster.ask(node, "FT._DEFINITIONS") for node in cluster.alive)
+
+
+@pytest.mark.parametrize(
+    ("options", "commands", "keys_left"),
+    [
+        ("", "FT.DROPINDEX i", 2),
+        ("TEMPORARY 1000", "FT.DROPINDEX i", 2),
+        ("", "FT.DROPINDEX alias DD", 1),
+        ("", "FT.DROP i", 1),
+        ("", "MULTI;FT.DROPINDEX i DD;EXEC", 1),
+        ("", "EVAL redis.call('FT.DROPINDEX','i','DD') 0", 1),
+        ("", "ACL SETUSER ada on nopass +@all ~other;AUTH ada x;FT.DROPINDEX i DD", 2),
+    ],
+)
+def test_a_database_without_indexes_drops_one_of_database_0_for_good(options, commands, keys_left):
+    cluster = PlainCluster(appendonly=True)
+    client = share_index(cluster, options)
+    assert client("FT._LIST") == ["i"]
+    assert client.pipeline(*commands.split(";"))[-1] in ("OK", ["OK"], None)
+    assert client("FT._LIST") == []
+    cluster.run(2000)  # a transaction cannot wait for the other shards
+    assert_dropped(cluster, keys_left)
+    cluster.fail_over(cluster.home(1))
+    assert_dropped(cluster, keys_left)
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes:
+        node.start()
+    cluster.run(100)
+    cluster.run_until(cluster.is_settled, "all are back")
+    assert_dropped(cluster, keys_left)
+
+
+def test_such_a_drop_replies_when_all_shards_have_it_and_its_many_documents_are_gone():
+    cluster = PlainCluster(0)
+    client = share_index(cluster, documents=2000)
+    assert client("FT.DROPINDEX", "i", "DD") == "OK"
+    assert len(cluster.home(1).server.keyspace.databases[1]) == 1
+    assert_dropped(cluster, 1)
+
+
+def test_a_replica_completes_the_deletions_of_such_a_drop():
+    cluster = PlainCluster()
+    client = share_index(cluster, documents=2000)
+    primary, replica = cluster.shards[1]
+    primary.server.table.entries[b"ft._dropstep"].handler = refuse_step
+    client.send("FT.DROPINDEX", "i", "DD")
+    cluster.run(100)
+    primary.kill()
+    assert len(replica.server.keyspace.databases[1]) == 2001
+    cluster.run_until(cluster.is_settled, "the replica takes over")
+    cluster.run(2000)
+    assert_dropped(cluster, 1)
+
+
+def refuse_step(session):
+    raise CommandError("ERR not now")
+
+
+def test_an_own_index_a_flush_or_a_wrong_option_leaves_the_indexes_of_database_0():
+    cluster = PlainCluster(0)
+    client = share_index(cluster)
+    assert client.pipeline("FT.DROPINDEX i DDD", "DBSIZE") == ["Unknown argument `DDD`", 2]
+    assert client("FT._DEFINITIONS") == [], "tools would copy them as its own"
+    lines = "FT.CREATE own SCHEMA t TAG", "FT._LIST", "FT.DROPINDEX i DD"
+    assert client.pipeline(*lines) == ["OK", ["own"], "Unknown Index name"]
+    assert client.pipeline("FLUSHDB", "FLUSHDB", "FT._LIST") == ["OK", "OK", ["i"]]
+    assert cluster.plain()("FT.SEARCH", "alias", "*", "LIMIT", 0, 0) == [9]

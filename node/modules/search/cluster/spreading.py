@@ -35,7 +35,14 @@ from shoal.node.modules.search.cluster.versions import (
     to_words,
 )
 from shoal.node.modules.search.schema import defining, dropping, special_fields
-from shoal.node.modules.search.schema.catalog import Catalog, Entry, check_shared, is_spread
+from shoal.node.modules.search.schema.catalog import (
+    Catalog,
+    Entry,
+    check_built,
+    check_shared,
+    inherits_indexes,
+    is_spread,
+)
 from shoal.node.modules.search.schema.create_arguments import parse_definition
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQuery
@@ -103,6 +110,8 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    if inherits_indexes(call) and (inherited := call.shared_data(Catalog).find(name)):
+        return _drop_inherited(call, inherited, options)
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
     if (
         entry is None
@@ -118,6 +127,25 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
         )
     part = partial(_begin_deleting, call, entry)
     return call.ask_shards(ShardQuery(command, part, lambda _: _drop_everywhere(call, entry.definition.name)))
+
+
+def _drop_inherited(call: Call, entry: Entry, options: tuple[bytes, ...]) -> Reply:
+    """Drop an index of database 0 from a whole database. DD deletes only the whole database's documents."""
+    in_steps = False
+    if defining.parse_drop_modes(options) == [b"DD"]:
+        check_built(call, entry)
+        in_steps = dropping.needs_steps(call, entry)
+        if in_steps:  # the list of documents is the database's own data
+            call.check_replicas_keep_own_data()
+        _begin_deleting(call, entry)
+    records = _tombstones(call, entry.definition.name)
+    selected = call.db
+    call.db = call.keyspace.databases[0]
+    try:
+        adopt(call, records, NOW)
+    finally:
+        call.db = selected
+    return _send(call, records, NOW, lambda _: _await_deletions(call) if in_steps else OK)
 
 
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
@@ -149,8 +177,13 @@ def _drop_everywhere(call: Call, name: bytes) -> Reply:
             raise CommandError("TRYAGAIN The documents are deleted, but no shard could drop the index")
         return _await_deletions(call)
 
-    keys = [(INDEX, name), *((ALIAS, alias) for alias in call.module_data(Catalog).aliases_of(name))]
-    return _send(call, [Record(*key, next_stamp(call, *key)) for key in keys], NOW, merge)
+    return _send(call, _tombstones(call, name), NOW, merge)
+
+
+def _tombstones(call: Call, name: bytes) -> list[Record]:
+    """Return the records that drop an index and its aliases."""
+    keys = [(INDEX, name), *((ALIAS, alias) for alias in call.shared_data(Catalog).aliases_of(name))]
+    return [Record(*key, next_stamp(call, *key)) for key in keys]
 
 
 def _await_deletions(call: Call) -> Reply:
@@ -159,7 +192,9 @@ def _await_deletions(call: Call) -> Reply:
     def merge(counts: Answers) -> Reply:
         if None in counts:  # from `part`, which runs if this node is alone
             return call.run_in_steps(dropping.until_deleted(call))
-        return _await_deletions(call) if any(counts) else OK
+        # The shards answer for database 0. A whole database is on this node.
+        is_deleting = dropping.ft_doomed(call) > 0 if call.has_own_data else any(counts)
+        return _await_deletions(call) if is_deleting else OK
 
     return ask_primaries(call, (b"FT._DOOMED",), lambda: None, merge)
 

@@ -135,6 +135,12 @@ def entry_to_query(call: Call, name: bytes) -> Entry | None:
     return entry or call.shared_data(Catalog).find(name)
 
 
+def inherits_indexes(call: Call) -> bool:
+    """Whether a client lists and drops the indexes of database 0, because its whole database has none."""
+    is_whole = call.db.home_slot is not None
+    return is_whole and not call.is_replaying and call.module_data(Catalog).is_empty()
+
+
 def built_entry(call: Call, name: bytes) -> Entry:
     """`entry_to_query` and `check_built`, for the start of a query."""
     if not call.has_own_data:

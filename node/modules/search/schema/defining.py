@@ -123,10 +123,6 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry = named_entry(call, name)
     modes = modes_of(call, entry, options)
-    if len(modes) > 1:
-        raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
-    if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
-        raise CommandError(f"Unknown argument `{shown(options[-1])}`")
     if modes == [b"DD"]:
         check_built(call, entry)
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
@@ -147,8 +143,18 @@ def drop_index(call: Call, definition: Definition) -> None:
 
 def modes_of(call: Call, entry: Entry, options: tuple[bytes, ...]) -> list[bytes]:
     """As in Redis, a temporary index takes its documents along. A stream has those deletions itself."""
-    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    modes = parse_drop_modes(options)
     return modes or [b"DD"] * (entry.definition.idle_seconds is not None and not call.is_replaying)
+
+
+def parse_drop_modes(options: tuple[bytes, ...]) -> list[bytes]:
+    """Check the options of FT.DROPINDEX, and return them in upper case."""
+    modes = [option.upper() for option in options if option]  # redis-py sends an empty word for none
+    if len(modes) > 1:
+        raise CommandError("ERR wrong number of arguments for 'FT.DROPINDEX' command")
+    if modes not in ([], [b"DD"], [b"_FORCEKEEPDOCS"]):
+        raise CommandError(f"Unknown argument `{shown(options[-1])}`")
+    return modes
 
 
 def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from shoal.node.modules.search.index.doomed import Drop
-from shoal.node.modules.search.schema.catalog import Catalog, Entry, each_catalog
+from shoal.node.modules.search.schema.catalog import Catalog, Entry, each_catalog, entry_to_query
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
 
@@ -71,7 +71,7 @@ def follow(call: Call, words: Words) -> Reply:
     if words.choice("the step", (BEGIN, END)) == END:
         end(call)
         return OK
-    entry = call.module_data(Catalog).entries.get(words.take("the index"))
+    entry = entry_to_query(call, words.take("the index"))
     if entry:
         begin(call, entry, words.count("the time"))
     return OK
