@@ -6,11 +6,27 @@ import socket
 import sys
 from contextlib import ExitStack
 
+from shoal.cli.embedded.errors import Error
 from shoal.cli.network.addresses import LOCAL_HOST
+from shoal.cli.network.port_probe import IN_USE, find_conflict
+
+_MAX_ATTEMPTS = 100
 
 
-def reserve_port(cleanup: ExitStack) -> int:
-    """Return a free port, and keep the system from handing it out again until `cleanup` ends.
+def reserve_port(cleanup: ExitStack, wanted: int = 0) -> int:
+    """Return the wanted port, or for 0 any free one. Raises Error if another program has it."""
+    for _ in range(1 if wanted else _MAX_ATTEMPTS):
+        port = wanted or _hold_ephemeral_port(cleanup)
+        conflict = find_conflict(LOCAL_HOST, port)
+        if conflict is None:
+            return port
+    raise Error(
+        f"port {port} on {conflict} cannot be used ({IN_USE}); stop what uses it, or choose another port"
+    )
+
+
+def _hold_ephemeral_port(cleanup: ExitStack) -> int:
+    """Get a port from the system, and keep that from handing it out again until `cleanup` ends.
 
     On Linux, a bound socket that does not listen refuses connections, and the node can still bind the port.
     Other systems would refuse the node, so there the port is not held.

@@ -109,7 +109,7 @@ class Server(NodeGroup):
             cleanup.callback(_remove_socket, path)
             address = str(path)
         else:
-            address = Address(LOCAL_HOST, self._port or reserve_port(cleanup))
+            address = Address(LOCAL_HOST, reserve_port(cleanup, self._port))
         if self._directory is None:
             return [self._new_process(root / "node", address, {"save": ""})]
         self._directory.mkdir(parents=True, exist_ok=True)

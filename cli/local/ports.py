@@ -14,6 +14,7 @@ from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.shared_port import is_sharing
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT, Address
+from shoal.cli.network.port_probe import IN_USE, find_conflict
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 
 _RANDOM_PORTS = range(10_000, 20_000)
@@ -159,22 +160,19 @@ def _holder_of(port: int) -> LocalServer | None:
 
 
 def _require_free(host: str, port: int, use: str, advice: str, option: str = "--port") -> None:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        # Like the server, ignore connections of an earlier run that are in TIME_WAIT.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
-            if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
-                raise CliError(
-                    f"{host} is no address of this machine; choose another --host (the data stays)"
-                ) from problem
-            if use != "bus port" and (owner := _holder_of(port)):
-                advice = (
-                    f"{owner.describe()}. See shoal ls, stop it with "
-                    f"shoal down {'--delete ' * owner.is_lost}{owner.options}, or choose another {option}"
-                )
+    try:
+        conflict = find_conflict(host, port)
+    except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
+        if isinstance(problem, TypeError | socket.gaierror) or problem.errno == errno.EADDRNOTAVAIL:
             raise CliError(
-                f"{use} {port} on {host} cannot be used ({problem.strerror}); {advice}"
+                f"{host} is no address of this machine; choose another --host (the data stays)"
             ) from problem
+        raise CliError(f"{use} {port} on {host} cannot be used ({problem.strerror}); {advice}") from problem
+    if conflict is None:
+        return
+    if use != "bus port" and (owner := _holder_of(port)):
+        advice = (
+            f"{owner.describe()}. See shoal ls, stop it with "
+            f"shoal down {'--delete ' * owner.is_lost}{owner.options}, or choose another {option}"
+        )
+    raise CliError(f"{use} {port} on {conflict} cannot be used ({IN_USE}); {advice}")
