@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -19,8 +20,10 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
+from shoal.cli.local.default_ports import avoid_taken_defaults
 from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
+from shoal.cli.local.folders import require_unused
 from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership
@@ -52,13 +55,17 @@ async def run_up(
     """Start the nodes, and supervise them unless `detach` is set. With `ensure`, they may run already."""
     with ExitStack() as starting:
         starting.enter_context(_reserved(directory))
-        if not ensure and (recorded := load_state(directory)) and recorded.alive:
+        recorded = load_state(directory)
+        if not ensure and recorded and recorded.alive:
             raise CliError(
                 f"a {recorded.kind} is running from {directory}; stop it with shoal down --dir "
                 f"{shlex.quote(str(directory))}, or add --ensure to start only the nodes that are down; "
                 "for a second one, choose another --port or --dir"
             )
         cluster = choose_cluster(request, directory, port)
+        if recorded is None and not ensure and _is_interactive(printer):
+            cluster = avoid_taken_defaults(request, cluster, printer)
+            require_unused(directory, cluster.ports)
         command = choose_command(request, cluster, directory, credentials)
         if cluster.alive and cluster.formed:
             require_in_effect(request, cluster, command)
@@ -68,6 +75,10 @@ async def run_up(
         _explain_settings(request, cluster, command, printer)
         with undoing_first_start(directory, cluster):
             return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
+
+
+def _is_interactive(printer: Printer) -> bool:
+    return printer.is_terminal and not printer.as_json and sys.stdin.isatty()
 
 
 def _place(

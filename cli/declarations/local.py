@@ -110,13 +110,16 @@ class Up(Command):
         options.has_exported_password = options.password is None and not options.askpass
         if options.has_exported_password:
             options.password = os.environ.get("REDISCLI_AUTH")
-        if options.dir:
-            forget_failed_start(Path(options.dir).absolute())
         given = {field.name: getattr(options, field.name) for field in fields(UpRequest)}
         options.request = UpRequest(**given)
-        options.port = choose_port(options.request, options.port, options.dir)
+        if options.port is None and not options.dir:
+            options.dir = str(default_directory(options.request.default_port))
+        if options.dir:
+            forget_failed_start(Path(options.dir).absolute())
+        options.port = choose_port(options.request, options.dir)
+        if not options.dir:
+            forget_failed_start(default_directory(options.port))
         options.dir = Path(options.dir).absolute() if options.dir else default_directory(options.port)
-        forget_failed_start(options.dir)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.up import run_up

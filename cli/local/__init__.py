@@ -10,6 +10,7 @@
 - processes.py, forked_nodes.py: creating those processes, one by one or from a launcher.
 - watchdog.py: stopping them when `shoal up` is killed.
 - ports.py, certificates.py, plug_ins.py: a node's ports, the files of `--tls`, and where its plug-ins are.
+- default_ports.py: other ports for a new server whose default ones are taken.
 - shared_port.py, voting.py: what keeps the URL, and a cluster of one or two shards, working after a kill.
 - settings.py, directives.py: each node's configuration file, and the directives that override it.
 - included.py, input_files.py: the files that directives include or name.

@@ -43,6 +43,7 @@ class UpRequest:
     """The options of `shoal up` that describe the nodes. None stands for an option that was left out."""
 
     host: str | None
+    port: int | None
     primaries: int | None
     replicas: int | None
     standalone: bool
@@ -57,6 +58,10 @@ class UpRequest:
     forget_directives: bool
     has_exported_password: bool
     """Whether the password, if there is one, comes from REDISCLI_AUTH."""
+
+    @property
+    def default_port(self) -> int:
+        return DEFAULT_PORT if self.standalone else FIRST_PORT
 
     def shape(self, recorded: LocalCluster | None) -> tuple[int, int]:
         """The number of primaries, and of the replicas of each."""
@@ -73,14 +78,14 @@ class UpRequest:
         )
 
 
-def choose_port(request: UpRequest, given: int | None, directory: str | None) -> int:
+def choose_port(request: UpRequest, directory: str | None) -> int:
     """The port of the first node. 0 asks for free ports, but a cluster that already exists keeps its own."""
-    if given:
-        return given
+    if request.port:
+        return request.port
     if directory and (recorded := load_state(Path(directory))):
         return recorded.ports[0]
-    if given is None:
-        return DEFAULT_PORT if request.standalone else FIRST_PORT
+    if request.port is None:
+        return request.default_port
     primaries, replicas = request.shape(None)
     while True:
         port = find_free_ports(request.host or LOCAL_HOST, min(primaries * (replicas + 1), BUS_PORT_OFFSET))

@@ -14,7 +14,7 @@ from typing import Any
 
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import DEFAULT_PORT, Address
 from shoal.support.processes import ProcessIdentity
 
 FIRST_PORT = 7000
@@ -98,8 +98,18 @@ class LocalCluster:
 
 
 def default_directory(port: int) -> Path:
-    """`$XDG_STATE_HOME/shoal/<port>`, or the same under ~/.local/state."""
-    return default_root() / str(port)
+    """`$XDG_STATE_HOME/shoal/<port>`, or the same under ~/.local/state.
+
+    A server that has moved off a taken default port is in the folder of that default.
+    """
+    own = default_root() / str(port)
+    if not os.path.exists(own / STATE_FILE):
+        for default in (FIRST_PORT, DEFAULT_PORT):
+            folder = own.with_name(str(default))
+            with suppress(OSError, ValueError):
+                if read_json(folder / STATE_FILE, _parse_record).ports[0] == port:
+                    return folder
+    return own
 
 
 def default_root() -> Path:
