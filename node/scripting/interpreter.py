@@ -12,9 +12,8 @@ server can do other work or kill the script.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha1
-from pkgutil import get_data
 from typing import Any, Literal, NoReturn, Protocol
 
 from lupa import lua51
@@ -27,6 +26,7 @@ from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.scripting.bounded_scripts import is_bounded
 from shoal.node.scripting.conversion import ARGUMENTS_MAX, boolean, from_lua, script_error, to_integer, to_lua
 from shoal.node.scripting.numbers import numeric_tools
+from shoal.node.scripting.sources import FILES
 from shoal.node.scripting.tail_calls import keep_frames
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -42,31 +42,6 @@ NO_BRIDGE = (
 )
 _LOG_WARNING = 3
 
-FILES = (
-    "base",
-    "bit",
-    "cjson",
-    "cmsgpack",
-    "compiling",
-    "coroutine",
-    "debugger",
-    "deprecated",
-    "errors",
-    "functions",
-    "math",
-    "patterns",
-    "readonly",
-    "redis",
-    "replies",
-    "running",
-    "string",
-    "struct",
-    "table",
-    "watch",
-)
-"""The modules that `lua/sandbox.lua` assembles."""
-_SOURCES = {name: get_data(__package__, f"lua/{name}.lua") for name in (*FILES, "sandbox")}
-"""Read at the start, because the installation may have changed by the time of the first script."""
 
 Script = Any
 """A compiled script; only the interpreter that made it can run it."""
@@ -159,8 +134,15 @@ class Interpreter:
     """One sandboxed Lua state, which compiles and runs scripts and functions."""
 
     def __init__(
-        self, caller: Caller, version: str, version_number: int, *, deprecated_api: bool = False
+        self,
+        sources: Mapping[str, bytes],
+        caller: Caller,
+        version: str,
+        version_number: int,
+        *,
+        deprecated_api: bool = False,
     ) -> None:
+        self._sources = sources
         self._caller = caller
         self._lua = LuaRuntime(
             encoding=None,
@@ -221,7 +203,7 @@ class Interpreter:
         vars(self).clear()
 
     def _load(self, name: str) -> Callable[..., Any]:
-        chunk: Callable[..., Any] = self._lua.compile(_SOURCES[name], name=b"=lib")
+        chunk: Callable[..., Any] = self._lua.compile(self._sources[name], name=b"=lib")
         return chunk
 
     @property

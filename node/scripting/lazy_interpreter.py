@@ -3,8 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from shoal.node.scripting.interpreter import Interpreter
+from shoal.node.resp.replies import CommandError
+
+if TYPE_CHECKING:
+    from shoal.node.scripting.interpreter import Interpreter
+
+
+class NoLuaError(CommandError):
+    """Lua cannot be imported, usually because lupa is not installed."""
 
 
 class LazyInterpreter:
@@ -15,7 +23,7 @@ class LazyInterpreter:
         self._interpreter: Interpreter | None = None
 
     def get(self) -> Interpreter:
-        """Return the interpreter, creating it if there is none."""
+        """Return the interpreter, creating it if there is none. Raises NoLuaError."""
         if self._interpreter is None:
             self._interpreter = self._create()
         return self._interpreter

@@ -62,6 +62,9 @@ def _call(
     scripts = session.server.scripts
     function = scripts.functions.find(name)
     if function is None:
+        scripts.functions.require_compiled()
+        if scripts.functions.find(name) is not None:  # this call was admitted without the function's flags
+            raise CommandError("TRYAGAIN The function's library has only now been compiled")
         raise CommandError("ERR Function not found")
     keys = parse_integer(key_count)
     if keys is None:
@@ -100,6 +103,8 @@ def function_load(session: ServerSession, *args: bytes) -> Reply:
     for option in options:
         if option.lower() != b"replace":
             raise CommandError(b"ERR Unknown option given: " + option)
+    if not session.is_replay:
+        session.server.scripts.functions.require_lua()
     if shared := session.shared_state:
         return shared.change(session, partial(shared.libraries.load, code, replace=bool(options)))
     return session.server.scripts.functions.load(code, replace=bool(options))
@@ -179,6 +184,7 @@ def function_list(session: ServerSession, *options: bytes) -> Reply:
                 raise CommandError("ERR library name argument was not given")
         else:
             raise CommandError(b"ERR Unknown argument " + keyword)
+    session.server.scripts.functions.require_compiled()
     return [
         _describe(library, with_code=with_code)
         for library in session.server.scripts.functions.libraries.values()
@@ -290,6 +296,8 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
     if how not in (b"flush", b"append", b"replace"):
         raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
     codes, flush, replace = restore_functions(payload), how == b"flush", how == b"replace"
+    if codes and not session.is_replay:
+        session.server.scripts.functions.require_lua()
     if shared := session.shared_state:
         return shared.change(session, partial(shared.libraries.restore, codes, flush=flush, replace=replace))
     session.server.scripts.functions.restore(codes, flush=flush, replace=replace)

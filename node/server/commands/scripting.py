@@ -10,6 +10,8 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.scripting.lazy_interpreter import NoLuaError
+from shoal.node.server.scripting.script_cache import CachedScript
 from shoal.node.server.server_session import ServerSession
 
 _FLAGS = Flag.NOSCRIPT | Flag.SKIP_MONITOR | Flag.MAY_REPLICATE | Flag.NO_MANDATORY_KEYS | Flag.STALE
@@ -66,12 +68,22 @@ def _evaluate(
     return _load_and_run(session, body, key_count, args, read_only)
 
 
+def _load(session: ServerSession, body: bytes) -> CachedScript:
+    """Compile a script. Before Redis 7, an AOF or a primary could send one in place of its writes."""
+    try:
+        return session.server.scripts.load(body)
+    except NoLuaError as error:
+        if session.is_replay:  # those writes must not be skipped
+            session.server.context.stop("a replayed script", error)
+        raise
+
+
 def _load_and_run(
     session: ServerSession, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
     scripts = session.server.scripts
     keys = _count_keys(key_count, args)
-    script = scripts.load(body)
+    script = _load(session, body)
     scripts.cache.use(script)
     return scripts.run(session, script, keys, args, read_only)
 
@@ -156,7 +168,7 @@ help_command("SCRIPT", since="5.0.0")
 )
 def script_load(session: ServerSession, body: bytes) -> Reply:
     scripts = session.server.scripts
-    script = scripts.load(body)
+    script = _load(session, body)
     scripts.cache.keep(script)
     return script.name
 

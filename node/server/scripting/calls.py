@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.scripting.interpreter import Bridge
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.runner import CommandRunner
@@ -19,8 +18,12 @@ from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import EVERYWHERE
 
 
-class CompiledScripts(Bridge, Protocol):
+class CompiledScripts(Protocol):
     """See `native/scripts.pyx`."""
+
+    @property
+    def address(self) -> bytes:
+        """Makes it a `Bridge` for the interpreter."""
 
     def publish(self) -> None:
         """Bring the server up to date with the commands that compiled code has run. Raises `Bridge.error`."""

@@ -9,16 +9,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply, Status
-from shoal.node.scripting.interpreter import DebugRequest
 from shoal.node.server.scripting.debugger_texts import HELP, human
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.session import Session
+
+if TYPE_CHECKING:
+    from shoal.node.scripting.interpreter import DebugRequest
 
 BREAKPOINTS_MAX = 64
 SHOWN_BYTES = 256

@@ -2,23 +2,29 @@
 
 Their sources are part of the keyspace, and are saved, loaded and replicated with it. Code that replaces the
 sources need not know about Lua: the libraries are recompiled on their next use.
+
+A node that cannot import Lua keeps each library uncompiled, with its source and no functions. So it still
+saves, replicates and deletes what a file, its primary or the shared state has brought.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import field
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
-from shoal.node.scripting.interpreter import RegisteredFunction
-from shoal.node.scripting.lazy_interpreter import LazyInterpreter
+from shoal.node.scripting.lazy_interpreter import LazyInterpreter, NoLuaError
 from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
 from shoal.node.server.scripting.runnable import Runnable
 from shoal.node.server.scripting.script_api import ScriptApi
 from shoal.node.server.state.context import ServerContext
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.node.scripting.interpreter import RegisteredFunction
 
 NAME_OF_LIBRARIES = b"@user_function"
 
@@ -75,6 +81,17 @@ class Functions:
         if not self.is_current:
             self._recompile()
         return self.by_name.get(name.lower())
+
+    def require_compiled(self) -> None:
+        """Compile the libraries that arrived without Lua. Raises NoLuaError if it is still missing."""
+        if not all(library.functions for library in self.libraries.values()):
+            self.interpreter.get()
+            self._recompile()
+
+    def require_lua(self) -> None:
+        """Raise NoLuaError unless a client's new library can be checked."""
+        self.interpreter.get()
+        self.require_compiled()
 
     # --- changing them -----------------------------------------------------------------------------
 
@@ -154,6 +171,10 @@ class Functions:
         """Run a library's code; the functions it registers must have names that no other library uses."""
         name, source = split_header(code)
         library = Library(name, code)
+        try:
+            interpreter = self.interpreter.get()
+        except NoLuaError:
+            return library
 
         def accept(registered: RegisteredFunction) -> bytes | None:
             if not is_name(registered.name):
@@ -167,7 +188,7 @@ class Functions:
 
         self._api.loading_since_ns = self._context.clock_ns()
         try:
-            found = self.interpreter.get().load_library(source, NAME_OF_LIBRARIES, accept)
+            found = interpreter.load_library(source, NAME_OF_LIBRARIES, accept)
         finally:
             self._api.loading_since_ns = None
         if not found:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from shoal.node.scripting.interpreter import Interpreter, Script
+from typing import TYPE_CHECKING
+
 from shoal.support.lazy_dataclasses import dataclass
+
+if TYPE_CHECKING:
+    from shoal.node.scripting.interpreter import Interpreter, Script
 
 
 @dataclass(frozen=True, slots=True)

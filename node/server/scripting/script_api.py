@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
-from shoal.node.scripting.interpreter import Bridge, Interpreter
+from shoal.node.scripting.lazy_interpreter import NoLuaError
 from shoal.node.scripting.lrand48 import Lrand48
+from shoal.node.scripting.sources import SOURCES
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -15,6 +17,9 @@ from shoal.node.server.scripting.demotion import KILLED_BY_FAILOVER
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import ServerContext
+
+if TYPE_CHECKING:
+    from shoal.node.scripting.interpreter import Bridge, Interpreter
 
 LOAD_LIMIT_NS = 500_000_000
 """How long a library may take to register its functions."""
@@ -41,11 +46,16 @@ class ScriptApi:
         """When the library that is being loaded started to run."""
 
     def new_interpreter(self) -> Interpreter:
-        """Create a Lua state whose scripts run commands on this server."""
+        """Create a Lua state whose scripts run commands on this server. Raises NoLuaError."""
+        try:
+            from shoal.node.scripting.interpreter import Interpreter  # many nodes never run a script
+        except (ImportError, OSError) as error:
+            text = f"ERR cannot load the code of Lua, which scripts need (the Python package lupa): {error}"
+            raise NoLuaError(text) from None
         major, minor, patch = map(int, REDIS_VERSION.split("."))
         number = major << 16 | minor << 8 | patch
         deprecated = self._context.config.lua_enable_deprecated_api
-        return Interpreter(self, REDIS_VERSION, number, deprecated_api=deprecated)
+        return Interpreter(SOURCES, self, REDIS_VERSION, number, deprecated_api=deprecated)
 
     @property
     def debugger(self) -> ScriptDebugger | None:

@@ -75,15 +75,16 @@ class Scripts:
         if cached is None:
             digest = sha1(body).hexdigest().encode()
             flags, source = split_shebang(body)
+            interpreter = self.interpreter.get()
             try:
-                compiled, is_bounded = self.interpreter.get().compile(source, NAME_OF_SCRIPTS)
+                compiled, is_bounded = interpreter.compile(source, NAME_OF_SCRIPTS)
             except CommandError as error:
                 raise CommandError(b"ERR Error compiling script (new function): " + error.text) from None
             cached = CachedScript(
                 digest,
                 int(flags),
                 compiled,
-                self.interpreter.get(),
+                interpreter,
                 is_function=False,
                 is_bounded=is_bounded,
                 body=body,
