@@ -139,10 +139,12 @@ def _check_place(spec: CommandSpec) -> None:
     place = spec.runs_on
     if (spec.merged is not None) != (place is not None and place.is_several):
         raise ValueError(f"{spec.name}: declare `merged` if and only if it runs on several nodes")
+    if place is None:
+        return
     if spec.plug_in and (place is RunsOn.ALL_SLOTS or spec.merged is Merged.SPECIAL):
         raise ValueError(f"{spec.name}: ALL_SLOTS and SPECIAL are not for plug-ins")
     routed = (RunsOn.ANY_SHARD, RunsOn.ONLY_SHARD, RunsOn.ALL_SLOTS, RunsOn.ALL_SHARDS)
-    if spec.is_write and place is not None and not (place in routed or place.is_refused):
+    if spec.is_write and not (place in routed or place.is_refused):
         raise ValueError(f"{spec.name}: a write needs ANY_SHARD, ONLY_SHARD or ALL_SHARDS")
 
 

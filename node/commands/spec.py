@@ -295,12 +295,12 @@ class CommandSpec:
         place = self.runs_on
         return place is not None and (place.is_several or place is RunsOn.ONLY_SHARD) and self.name != "INFO"
 
-    @cached_property
+    @property
     def min_args(self) -> int:
         """The minimum number of arguments, including the name."""
         return abs(self.arity)
 
-    @cached_property
+    @property
     def max_args(self) -> int:
         """The maximum number of arguments, including the name."""
         return self.arity if self.arity > 0 else 1 << 31

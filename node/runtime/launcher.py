@@ -45,10 +45,8 @@ def preload() -> None:
     main.import_node()
     from shoal.node.runtime.process import installation
     from shoal.node.runtime.startup import import_cluster_mode
-    from shoal.node.server.acl.catalog import current_catalog
 
     import_cluster_mode()
-    current_catalog()
     installation.hold()
 
 

@@ -38,7 +38,10 @@ IMPORTED_LATE = (
     *("doublemetaphone", "rjieba", "shapely", "spherely"),
 )
 """The packages that a node imports on first use, and those that they import. Some may not be installed."""
-NEVER_IMPORTED = frozenset({"shoal.cli", "shoal.type_kit", "numpy.distutils", "numpy.f2py", "numpy.testing"})
+NEVER_IMPORTED = frozenset(
+    {"shoal.cli", "shoal.type_kit", "numpy.distutils", "numpy.f2py", "numpy.testing"}
+    | {"numpy._pyinstaller", "trio._tools", "trio.testing"}
+)
 _WITHOUT_MODULES = ("__pycache__", "tests", "_tests")
 _SUFFIXES = frozenset({".py", *EXTENSION_SUFFIXES})
 

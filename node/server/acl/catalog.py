@@ -7,6 +7,7 @@ infinitely many bits set. It stays negative when single commands are removed.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cached_property
 
 from shoal.node.commands.registry import COMMANDS, plug_in_name
 from shoal.node.commands.spec import CommandSpec
@@ -83,33 +84,35 @@ _NEWER_COMMANDS = frozenset(
 
 
 class Catalog:
-    """All commands, in declaration order."""
+    """All commands, in declaration order. The tables are built on first use."""
 
     def __init__(self, commands: Mapping[bytes, CommandSpec]) -> None:
-        self._by_name: dict[str, CatalogEntry] = {}
-        self._private: set[bytes] = set()
+        self._commands = [(spec, tuple(spec.subcommands.values())) for spec in commands.values()]
+        self._private = {spec.full_name.encode() for spec in commands.values() if spec.permission_of}
         """Commands that take the permission of another one."""
-        self.categories = {name: Category() for name in ACL_CATEGORIES}
-        bit = 1
-        for spec in commands.values():
-            if spec.permission_of:
-                self._private.add(spec.full_name.encode())
-                continue
-            children = []
-            own, bit = bit, bit << 1
-            for child in spec.subcommands.values():
-                children.append(CatalogEntry(child, bit, bit))
-                bit <<= 1
-            self._add(CatalogEntry(spec, own, own | sum(child.bit for child in children)))
-            for entry in children:
-                self._add(entry)
 
-    def _add(self, entry: CatalogEntry) -> None:
-        self._by_name[entry.name] = entry
-        for name in sorted(entry.spec.acl_categories):
-            category = self.categories.setdefault(name, Category())
-            category.members |= entry.bit
-            category.mask |= entry.mask
+    @cached_property
+    def _by_name(self) -> dict[str, CatalogEntry]:
+        entries: list[CatalogEntry] = []
+        for spec, subcommands in self._commands:
+            if spec.permission_of:
+                continue
+            own = 1 << len(entries)
+            children = [CatalogEntry(child, own << at, own << at) for at, child in enumerate(subcommands, 1)]
+            entries.append(CatalogEntry(spec, own, own | sum(child.bit for child in children)))
+            entries += children
+        return {entry.name: entry for entry in entries}
+
+    @cached_property
+    def categories(self) -> dict[str, Category]:
+        """Every category, by its name without the `@`."""
+        categories = {name: Category() for name in ACL_CATEGORIES}
+        for entry in self:
+            for name in sorted(entry.spec.acl_categories):
+                category = categories.setdefault(name, Category())
+                category.members |= entry.bit
+                category.mask |= entry.mask
+        return categories
 
     def __iter__(self) -> Iterator[CatalogEntry]:
         return iter(self._by_name.values())
@@ -148,7 +151,7 @@ _latest: tuple[list[CommandSpec], Catalog] = ([], Catalog({}))
 
 
 def current_catalog() -> Catalog:
-    """The catalog of the commands declared so far. It never changes, so servers and forks share it."""
+    """The catalog of the commands declared so far. It never changes, so servers share it."""
     global _latest
     specs = [each for spec in COMMANDS.values() for each in (spec, *spec.subcommands.values())]
     if specs != _latest[0]:

@@ -263,25 +263,28 @@ def _protocol(session: ServerSession, name: bytes) -> Reply:
         if session.resp == 3:
             session.send_bytes(_ATTRIBUTE)
         return b"Some real reply following the attribute"
-    if kind not in _SAMPLES:
+    samples = _samples()
+    if kind not in samples:
         raise CommandError(_NO_SUCH_TYPE)
-    return _SAMPLES[kind]
+    return samples[kind]
 
 
-_SAMPLES: dict[bytes, Reply] = {
-    b"string": b"Hello World",
-    b"integer": 12345,
-    b"double": 3.141,
-    b"bignum": BigNumber(b"1234567999999999999999999999999999999"),
-    b"null": None,
-    b"array": [0, 1, 2],
-    b"set": SetReply([0, 1, 2]),
-    b"map": Pairs([(0, False), (1, True), (2, False)]),
-    b"verbatim": Verbatim(b"This is a verbatim\nstring"),
-    b"true": True,
-    b"false": False,
-}
-"""One of each kind of reply, for the parsers of client libraries."""
+def _samples() -> dict[bytes, Reply]:
+    """One of each kind of reply, for the parsers of client libraries."""
+    return {
+        b"string": b"Hello World",
+        b"integer": 12345,
+        b"double": 3.141,
+        b"bignum": BigNumber(b"1234567999999999999999999999999999999"),
+        b"null": None,
+        b"array": [0, 1, 2],
+        b"set": SetReply([0, 1, 2]),
+        b"map": Pairs([(0, False), (1, True), (2, False)]),
+        b"verbatim": Verbatim(b"This is a verbatim\nstring"),
+        b"true": True,
+        b"false": False,
+    }
+
 
 _ATTRIBUTE = b"|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n"
 
