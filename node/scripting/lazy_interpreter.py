@@ -5,14 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from shoal.node.resp.replies import CommandError
-
 if TYPE_CHECKING:
     from shoal.node.scripting.interpreter import Interpreter
-
-
-class NoLuaError(CommandError):
-    """Lua cannot be imported, usually because lupa is not installed."""
 
 
 class LazyInterpreter:
@@ -23,7 +17,7 @@ class LazyInterpreter:
         self._interpreter: Interpreter | None = None
 
     def get(self) -> Interpreter:
-        """Return the interpreter, creating it if there is none. Raises NoLuaError."""
+        """Return the interpreter, creating it if there is none. Raises CommandError if Lua is missing."""
         if self._interpreter is None:
             self._interpreter = self._create()
         return self._interpreter

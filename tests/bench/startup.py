@@ -10,7 +10,7 @@ from statistics import median
 
 from tests.bench.load import cpu_seconds
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import CLUSTER_MODE, PROGRAMS, started
+from tests.bench.servers import CLUSTER_MODE, PROGRAMS, REFERENCE, Program, started
 
 MODES = {"standalone": (), "cluster": CLUSTER_MODE}
 TARGET_SECONDS = 0.4
@@ -19,10 +19,18 @@ TARGET_SECONDS = 0.4
 def main() -> int:
     parser = argument_parser(__doc__, cases=MODES)
     parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--baseline", metavar="PATH", help="compare with another installation's shoal-server")
     options = parse_options(parser)
+    reference = REFERENCE
+    if options.baseline:
+        reference = "baseline"
+        PROGRAMS[reference] = Program("Baseline", (options.baseline,))
+        options.servers = [name for name in options.servers if name != REFERENCE] + [reference]
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has bytecode
-    table = Table("Seconds to the first PONG", options.servers, ".3f")
+    table = Table("Seconds to the first PONG", options.servers, ".3f", reference=reference)
     for mode in options.cases:
+        for name in options.servers:
+            start_once(PROGRAMS[name].command, MODES[mode])  # writes any missing bytecode
         rounds = [
             {name: start_once(PROGRAMS[name].command, MODES[mode]) for name in options.servers}
             for _ in range(options.rounds)

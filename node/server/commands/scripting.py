@@ -10,7 +10,6 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.scripting.lazy_interpreter import NoLuaError
 from shoal.node.server.scripting.script_cache import CachedScript
 from shoal.node.server.server_session import ServerSession
 
@@ -70,12 +69,13 @@ def _evaluate(
 
 def _load(session: ServerSession, body: bytes) -> CachedScript:
     """Compile a script. Before Redis 7, an AOF or a primary could send one in place of its writes."""
-    try:
-        return session.server.scripts.load(body)
-    except NoLuaError as error:
-        if session.is_replay:  # those writes must not be skipped
+    scripts = session.server.scripts
+    if session.is_replay:
+        try:
+            scripts.interpreter.get()
+        except CommandError as error:  # Lua is missing, and those writes must not be skipped
             session.server.context.stop("a replayed script", error)
-        raise
+    return scripts.load(body)
 
 
 def _load_and_run(

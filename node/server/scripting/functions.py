@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
-from shoal.node.scripting.lazy_interpreter import LazyInterpreter, NoLuaError
+from shoal.node.scripting.lazy_interpreter import LazyInterpreter
 from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
 from shoal.node.server.scripting.runnable import Runnable
@@ -83,13 +83,13 @@ class Functions:
         return self.by_name.get(name.lower())
 
     def require_compiled(self) -> None:
-        """Compile the libraries that arrived without Lua. Raises NoLuaError if it is still missing."""
+        """Compile the libraries that arrived without Lua. Raises CommandError if it is still missing."""
         if not all(library.functions for library in self.libraries.values()):
             self.interpreter.get()
             self._recompile()
 
     def require_lua(self) -> None:
-        """Raise NoLuaError unless a client's new library can be checked."""
+        """Raise CommandError unless a client's new library can be checked."""
         self.interpreter.get()
         self.require_compiled()
 
@@ -173,7 +173,7 @@ class Functions:
         library = Library(name, code)
         try:
             interpreter = self.interpreter.get()
-        except NoLuaError:
+        except CommandError:  # Lua is missing
             return library
 
         def accept(registered: RegisteredFunction) -> bytes | None:

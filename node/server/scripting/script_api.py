@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
-from shoal.node.scripting.lazy_interpreter import NoLuaError
+from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.lrand48 import Lrand48
 from shoal.node.scripting.sources import SOURCES
 from shoal.node.server.config.versions import REDIS_VERSION
@@ -46,12 +46,12 @@ class ScriptApi:
         """When the library that is being loaded started to run."""
 
     def new_interpreter(self) -> Interpreter:
-        """Create a Lua state whose scripts run commands on this server. Raises NoLuaError."""
+        """Create a Lua state whose scripts run commands on this server. Raises CommandError."""
         try:
             from shoal.node.scripting.interpreter import Interpreter  # many nodes never run a script
         except (ImportError, OSError) as error:
             text = f"ERR cannot load the code of Lua, which scripts need (the Python package lupa): {error}"
-            raise NoLuaError(text) from None
+            raise CommandError(text) from None
         major, minor, patch = map(int, REDIS_VERSION.split("."))
         number = major << 16 | minor << 8 | patch
         deprecated = self._context.config.lua_enable_deprecated_api

@@ -17,6 +17,7 @@ import pytest
 from packaging.requirements import Requirement
 
 import shoal
+from shoal.node.scripting.interpreter import NO_BRIDGE
 from tests.ports import HOST
 from tests.processes.nodes import Node, running_node, wait_for_replica, wait_until
 
@@ -87,6 +88,7 @@ def project(tmp_path: Path, model: Path) -> Iterator[Project]:
 
 def use_every_module(node: Node) -> None:
     assert node.ask("EVAL", "return cjson.encode({redis.call('INCR', KEYS[1])})", 1, "n") == "[1]"
+    assert NO_BRIDGE.decode() not in node.log
     assert node.ask("JSON.SET", "json", "$", '["shoal"]') == "OK"
     assert node.ask("JSON.GET", "json", '$[?(@ =~ "^s")]') == '["shoal"]'
     assert node.ask("BF.ADD", "bloom", "a") == 1
