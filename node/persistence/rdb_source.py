@@ -39,6 +39,10 @@ class RdbSource:
 
     def length(self) -> int:
         """Read an unsigned number: a size, count or database index."""
+        data, position = self.data, self.position
+        if position < len(data) and data[position] < 64:
+            self.position = position + 1
+            return data[position]
         number, is_encoding = self._length_or_encoding()
         if is_encoding:
             raise RdbError("a string's encoding stands where a length is expected")

@@ -13,6 +13,7 @@ needs version 5.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from itertools import islice, repeat
 from struct import Struct
 from typing import Any
@@ -210,11 +211,11 @@ def _read_producers(stream: Stream) -> Generator[Primitive, Any, None]:
 def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, None]:
     """Read a group's pending entries and consumers. Each entry has one consumer, or is released."""
     unassigned: Unassigned = {}
-    for _ in range((yield RdbSource.length)):
-        entry_id, delivered_ms, deliveries = yield _pending_entry
-        if entry_id in unassigned:
-            raise RdbError("an entry is pending twice in one group")
-        unassigned[entry_id] = delivered_ms, deliveries
+    count = yield RdbSource.length
+    for read_batch in _in_batches(_pending_entries, count):
+        unassigned.update((yield read_batch))
+    if len(unassigned) != count:
+        raise RdbError("an entry is pending twice in one group")
     for _ in range((yield RdbSource.length)):
         name = yield RdbSource.string
         if name in group.consumers:
@@ -223,12 +224,12 @@ def _read_pending(group: ConsumerGroup, kind: int) -> Generator[Primitive, Any, 
         active_ms = (yield _time) if kind >= rdb.STREAM_3 else seen_ms
         consumer = group.add_consumer(name, seen_ms)
         consumer.active_ms = active_ms if active_ms >= 0 else None
-        for _ in range((yield RdbSource.length)):
-            entry_id = yield _id
-            if entry_id not in unassigned:
-                raise RdbError("an entry is pending for two consumers, or not in its group")
-            delivered_ms, deliveries = unassigned.pop(entry_id)
-            group.assign(entry_id, consumer, delivered_ms).deliveries = deliveries
+        for read_batch in _in_batches(_ids, (yield RdbSource.length)):
+            for entry_id in (yield read_batch):
+                if entry_id not in unassigned:
+                    raise RdbError("an entry is pending for two consumers, or not in its group")
+                delivered_ms, deliveries = unassigned.pop(entry_id)
+                group.deliver(entry_id, consumer, delivered_ms).deliveries = deliveries
     if kind >= rdb.STREAM_5:
         yield from _read_released(group, unassigned)
     if unassigned:
@@ -329,5 +330,20 @@ def _time(source: RdbSource) -> int:
     return int.from_bytes(source.take(TIME_BYTES), "little", signed=True)
 
 
-def _pending_entry(source: RdbSource) -> tuple[int, int, int]:
-    return _id(source), _time(source), _int64(source)
+def _in_batches(read: Callable[[int, RdbSource], Any], count: int) -> Iterator[Primitive]:
+    """Yield the readers of `count` items. A step for each item would cost more than reading it."""
+    for start in range(0, count, _PENDING_PER_STEP):
+        yield partial(read, min(count - start, _PENDING_PER_STEP))
+
+
+def _ids(count: int, source: RdbSource) -> list[int]:
+    data = source.take(count * ID_BYTES)
+    return [int.from_bytes(data[start : start + ID_BYTES], "big") for start in range(0, len(data), ID_BYTES)]
+
+
+def _pending_entries(count: int, source: RdbSource) -> Unassigned:
+    entries = {}
+    for _ in range(count):
+        raw_id, delivered_ms = _ID_AND_TIME.unpack(source.take(_ID_AND_TIME.size))
+        entries[int.from_bytes(raw_id, "big")] = delivered_ms, as_int64(source.length())
+    return entries

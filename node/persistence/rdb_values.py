@@ -26,7 +26,7 @@ from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_streams import StreamReader
 
 if IS_COMPILED:
-    from shoal.node.persistence.native.rdb_decoding import read_elements
+    from shoal.node.persistence.native.rdb_decoding import read_elements, read_expiring_hash
 
 
 class _Reader(Protocol):
@@ -70,6 +70,12 @@ class ValueReader:
             return _read_blob(kind, source.string())
         if kind in _BEGINNING_WITH_EARLIEST and self._earliest is None:
             self._earliest = int.from_bytes(source.take(8), "little")
+            if (
+                IS_COMPILED
+                and kind == rdb.EXPIRING_HASH
+                and (whole := read_expiring_hash(source, self._earliest))
+            ):
+                return whole
         if kind in _EXPIRING_LISTPACKS:
             return _expiring_hash(_absolute_expiries(listpack(source.string())))
         if self._remaining < 0:

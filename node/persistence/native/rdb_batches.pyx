@@ -31,6 +31,7 @@ from shoal.node.dataset.types.stream_ids import ID_BYTES
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.persistence import lzf, rdb_format, rdb_primitives
 from shoal.node.persistence.crc64 import crc64
+from shoal.node.persistence.rdb_streams import NOTHING_READ
 
 cdef int LIST = rdb_format.LIST, SET = rdb_format.SET, SORTED_SET = rdb_format.SORTED_SET
 cdef int HASH = rdb_format.HASH, EXPIRING_HASH = rdb_format.EXPIRING_HASH, STREAM = rdb_format.STREAM_2
@@ -172,7 +173,7 @@ cdef int _kind_of(_Output out, value) except -1:
         return SORTED_SET
     if type(value) is ListValue:
         return LIST
-    if type(value) is Stream and not value.groups and value.producers is None:
+    if type(value) is Stream and value.producers is None and not (value.groups and value.has_newer_state):
         return STREAM
     return STRING if type(value) is bytes else LEFT_TO_PYTHON
 
@@ -247,9 +248,8 @@ cdef int _write_tree(_Output out, const Tree* tree, bint has_scores) except -1:
 
 
 cdef int _write_stream(_Output out, stream) except -1:
-    """It has neither groups nor producers."""
+    """It has neither producers nor released entries."""
     cdef list nodes = [node for _, chunk in stream.nodes.chunks for node in chunk if len(node)]
-    cdef EntryId halves
     _write_length(&out.buffer, len(nodes))
     for node in nodes:
         blob = padded(node.listpack()) if out.pads_listpacks else node.listpack()
@@ -257,11 +257,48 @@ cdef int _write_stream(_Output out, stream) except -1:
             _write_string(out, slice_of(text))
     _write_length(&out.buffer, stream.length)
     for entry_id in (stream.last_id, stream.first_id, stream.max_deleted_id):
-        halves = split_id(entry_id)
-        _write_length(&out.buffer, halves.milliseconds)
-        _write_length(&out.buffer, halves.sequence)
+        _write_id_halves(&out.buffer, entry_id)
     _write_length(&out.buffer, PyLong_AsUnsignedLongLongMask(stream.entries_added))
-    _write_length(&out.buffer, 0)
+    _write_length(&out.buffer, len(stream.groups))
+    for name in sorted(stream.groups):
+        _write_name(&out.buffer, name)
+        _write_group(&out.buffer, stream.groups[name])
+
+
+cdef int _write_group(Buffer* out, group) except -1:
+    entries_read = NOTHING_READ if group.entries_read is None else group.entries_read
+    _write_id_halves(out, group.last_id)
+    _write_length(out, PyLong_AsUnsignedLongLongMask(entries_read))
+    _write_length(out, len(group.pending))
+    for ids, entries in group.pending.chunks:
+        for entry_id, pending in zip(ids, entries):
+            _write_raw_id(out, entry_id)
+            _write_64_bits(out, <int64_t>pending.delivered_ms)
+            _write_length(out, PyLong_AsUnsignedLongLongMask(pending.deliveries))
+    _write_length(out, len(group.consumers))
+    for consumer in group.by_name():
+        _write_name(out, consumer.name)
+        _write_64_bits(out, <int64_t>consumer.seen_ms)
+        _write_length(out, len(consumer.pending))
+        for ids, _ in consumer.pending.chunks:
+            for entry_id in ids:
+                _write_raw_id(out, entry_id)
+
+
+cdef int _write_name(Buffer* out, bytes name) except -1:
+    _write_length(out, len(name))
+    append(out, slice_of(name))
+
+
+cdef int _write_id_halves(Buffer* out, entry_id) except -1:
+    cdef EntryId halves = split_id(entry_id)
+    _write_length(out, halves.milliseconds)
+    _write_length(out, halves.sequence)
+
+
+cdef int _write_raw_id(Buffer* out, entry_id) except -1:
+    cdef bytes raw = entry_id.to_bytes(ID_BYTES, "big")
+    append(out, slice_of(raw))
 
 
 # --- primitives ------------------------------------------------------------------------------------------

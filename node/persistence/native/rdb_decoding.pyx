@@ -6,10 +6,10 @@ continues from there.
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from libc.stdint cimport int8_t, int16_t, int32_t, int64_t, uint8_t, uint64_t
+from libc.stdint cimport INT64_MAX, UINT32_MAX, int8_t, int16_t, int32_t, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy
 
-from shoal.node.dataset.native cimport listpack_loops, sorted_sets, table
+from shoal.node.dataset.native cimport expiry_table, listpack_loops, sorted_sets, table
 from shoal.node.dataset.native.btree_builder cimport TreeBuilder
 from shoal.node.dataset.native.btree_items cimport MAX_INLINE_BYTES, Item, set_text
 from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, SHORT_BYTES
@@ -288,6 +288,33 @@ cdef object _sorted_set(Elements elements):
     cdef SortedSet value = SortedSet.__new__(SortedSet)
     cdef double* scores = <double*>elements.scores.data
     return value if sorted_sets.fill(value, <Slice*>elements.texts.data, scores, elements.count) else None
+
+
+def read_expiring_hash(source, earliest):
+    """Read a whole hash with expiring fields, which follows its earliest expiry. Or else return None."""
+    cdef bytes data = <bytes?>source.data
+    cdef Source rest = _source_at(data, source.position)
+    cdef int64_t index, distance, count = _read_length(&rest)
+    if not 0 < count <= MAX_ELEMENTS or not 0 < earliest <= INT64_MAX - UINT32_MAX:
+        return None
+    cdef Elements elements = Elements()
+    cdef Slice* texts = elements.extend(2 * count)
+    distances = []
+    for index in range(count):
+        distances.append(_read_length(&rest))
+        texts[2 * index] = elements.keep(_read_string(&rest))
+        texts[2 * index + 1] = elements.keep(_read_string(&rest))
+        if rest.has_failed:
+            return None
+    cdef HashValue value = _table(HashValue.__new__(HashValue), elements)
+    if value is None or not any(distances):
+        return None
+    value.expiring()
+    for index, distance in enumerate(distances):
+        if distance:
+            expiry_table.put(&value.times, texts[2 * index], <int64_t>earliest + distance - 1)
+    source.position = len(data) - rest.rest.size
+    return value
 
 
 def read_elements(source, list items not None, limit, bint has_scores):
