@@ -105,6 +105,10 @@ class SnapshotIterator:
         return self._keys_written + sum(len(cursor.strings) for _, cursor in self._cursors)
 
     @property
+    def is_in_large_value(self) -> bool:
+        return bool(self._large)
+
+    @property
     def copied(self) -> int:
         """Bytes that were written early because their keys were about to change."""
         return self._copied + sum(cursor.strings.size for _, cursor in self._cursors)
@@ -181,13 +185,17 @@ class SnapshotIterator:
         """Write a key, or hold its value if it is large."""
         key, value, expiry_ms, access = record
         self._keys_written += 1
-        if type(value) is bytes or effort_of(value) <= LARGE_VALUE_ELEMENTS:
+        if not self._is_large(value):
             return self._sink.add(index, key, value, expiry_ms, access)
         self._large.append(_LargeValue(index, key, value, self._sink.add_in_pieces(index, *record), is_early))
         if not type_of(value).saves_while_changing:
             held = self._keyspace.held_values
             held[id(value)] = held.get(id(value), 0) + 1
         return 0
+
+    def _is_large(self, value: Value) -> bool:
+        """Whether the value is written in pieces."""
+        return type(value) is not bytes and effort_of(value) > LARGE_VALUE_ELEMENTS
 
     def _write_piece(self) -> int:
         size = next(self._large[0].pieces, None)

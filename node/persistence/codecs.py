@@ -9,7 +9,7 @@ only their own encoding of a hash with expiring fields. And the listpacks of a s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Iterator, Sequence, Sized
 from itertools import chain, islice
 from struct import pack
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
@@ -19,16 +19,16 @@ from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.module_values import Command, ModuleValue
 from shoal.node.dataset.types.sorted_sets import SortedSet
-from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.value_type import VALUE_TYPES
 from shoal.node.dataset.types.values import SetValue, StringValue, Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.module_encoding import encode_saved, started
-from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string, seal_parts
+from shoal.node.persistence.rdb_primitives import StringEncoder, encode_length, encode_string
 from shoal.node.persistence.rdb_streams import encode_stream
-from shoal.node.resp.floats import format_float
+from shoal.node.persistence.stream_commands import stream_commands
+from shoal.node.resp.floats import format_floats
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
@@ -42,7 +42,8 @@ else:
 
 ELEMENTS_PER_COMMAND = 64
 """Loading a large container from a single command would stall the server."""
-BYTES_PER_APPEND = 60 * 1024
+BYTES_PER_COMMAND = 80 * 1024
+"""Only a single element may exceed this."""
 
 V = TypeVar("V")
 
@@ -82,12 +83,21 @@ def _counted(kind: int, value: Sized, elements: Iterator[bytes]) -> Encoded:
 
 def _in_batches(name: bytes, key: bytes, argv: Iterator[bytes], per_element: int = 1) -> Iterator[Command]:
     while batch := tuple(islice(argv, ELEMENTS_PER_COMMAND * per_element)):
-        yield name, key, *batch
+        yield from _within_size(name, key, batch, per_element)
+
+
+def _within_size(name: bytes, key: bytes, batch: Sequence[bytes], per_element: int) -> list[Command]:
+    """Return one command for the batch, or several if its elements are long."""
+    if len(batch) == per_element or sum(map(len, batch)) <= BYTES_PER_COMMAND:
+        return [(name, key, *batch)]
+    middle = len(batch) // per_element // 2 * per_element
+    halves = batch[:middle], batch[middle:]
+    return [command for half in halves for command in _within_size(name, key, half, per_element)]
 
 
 def _appends(key: bytes, value: StringValue) -> Iterator[Command]:
-    for start in range(0, len(value), BYTES_PER_APPEND):
-        yield b"APPEND", key, bytes(value[start : start + BYTES_PER_APPEND])
+    for start in range(0, len(value), BYTES_PER_COMMAND):
+        yield b"APPEND", key, bytes(memoryview(value)[start : start + BYTES_PER_COMMAND])
 
 
 _STRING: Codec[StringValue] = Codec(
@@ -115,8 +125,12 @@ def _encode_sorted_set(value: SortedSet, dialect: Dialect) -> Encoded:
 
 
 def _sorted_set_commands(key: bytes, value: SortedSet) -> Iterator[Command]:
-    pairs = ((format_float(score), member) for score, member in value)
-    return _in_batches(b"ZADD", key, chain.from_iterable(pairs), 2)
+    for start in range(0, len(value), ELEMENTS_PER_COMMAND):
+        ranks = range(start, min(start + ELEMENTS_PER_COMMAND, len(value)))
+        batch = [b""] * (2 * len(ranks))
+        batch[::2] = format_floats(value.scores_at(ranks))
+        batch[1::2] = value.members(ranks)
+        yield from _within_size(b"ZADD", key, batch, 2)
 
 
 def _encode_array(value: ArrayValue, dialect: Dialect) -> Encoded:
@@ -165,30 +179,6 @@ def _encode_stream(value: Stream, dialect: Dialect) -> Encoded:
     return rdb.STREAM_2, encode_stream(value, dialect.string, pads_listpacks=dialect.pads_listpacks)
 
 
-def _stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
-    """The groups come first, in an empty stream. Only RESTORE can create a pending entry that was deleted."""
-    empty = Stream()
-    empty.groups.update(stream.groups)
-    empty.entries_added = stream.entries_added
-    kind, version = rdb.STREAM_2, rdb.RDB_VERSION
-    if stream.has_newer_state:
-        kind, version = rdb.STREAM_5, rdb.RDB_VERSION_OF_REDIS_8_8
-    if stream.producers is not None:
-        empty.producers = stream.producers.emptied()
-        empty.producers.added -= stream.producers.tracked  # each XIDMPRECORD counts again
-    yield b"RESTORE", key, b"0", seal_parts([bytes((kind,)), *encode_stream(empty, kind=kind)], version)
-    for entry_id, pairs in stream.entries():
-        yield b"XADD", key, format_id(entry_id), *pairs
-    added, deleted = b"%d" % stream.entries_added, format_id(stream.max_deleted_id)
-    yield b"XSETID", key, format_id(stream.last_id), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted
-    if (producers := stream.producers) is not None and producers.tracked:
-        duration, max_size = b"%d" % producers.duration, b"%d" % producers.max_size
-        yield b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", max_size
-        for name, producer in producers.by_name.pairs():
-            for message, entry_id in producer.messages.items():
-                yield b"XIDMPRECORD", key, name, message, format_id(entry_id)
-
-
 def _module_commands(key: bytes, value: ModuleValue) -> Iterator[Command] | None:
     commands = value.commands(key)
     return None if commands is None else started(commands)
@@ -208,5 +198,5 @@ _CODECS: dict[bytes, Codec[Any]] = {
     values.SET.name: _SET,
     values.SORTED_SET.name: Codec(_encode_sorted_set, _sorted_set_commands),
     values.HASH.name: Codec(_encode_hash, _hash_commands),
-    values.STREAM.name: Codec(_encode_stream, lambda key, value: None, _stream_commands, parts_per_piece=20),
+    values.STREAM.name: Codec(_encode_stream, lambda key, value: None, stream_commands, parts_per_piece=20),
 }

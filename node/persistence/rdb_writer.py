@@ -108,8 +108,8 @@ class RdbWriter:
         return max(len(entries), strings.size)
 
     def add_from(self, database: int, cursor: KeyCursor, budget: int, max_bytes: int) -> tuple[int, int]:
-        """See `BatchSink`. A subclass with its own `add` must see each value, so it gets no such shortcut."""
-        if not IS_COMPILED or type(self).add is not RdbWriter.add:
+        """See `BatchSink`."""
+        if not IS_COMPILED:
             return 0, 0
         entries, keys, size = encode_next(cursor, self._dialect, budget, max_bytes)
         if keys:

@@ -51,18 +51,20 @@ class _Connection:
             self._is_backed_up.set()
 
     def _flush(self, sock: socket.socket) -> None:
+        """Send until the socket is full."""
         try:
-            size = sock.send(self._unsent[0])
+            while self._unsent:
+                size = sock.send(self._unsent[0])
+                self.link.sent(size)
+                if rest := self._unsent.popleft()[size:]:
+                    self._unsent.appendleft(rest)
+                    break
         except BlockingIOError:
-            return
+            pass
         except OSError:
             self._unsent.clear()
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)  # the reading task sees the end and reports it
-            return
-        if rest := self._unsent.popleft()[size:]:
-            self._unsent.appendleft(rest)
-        self.link.sent(size)
 
     async def serve(self, sock: socket.socket) -> None:
         """Move bytes until the connection ends."""

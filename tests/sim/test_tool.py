@@ -10,7 +10,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import KeyMover
 from shoal.node.server.state.effects import SendToPeer
 from tests.cli.breakage import Breakage
-from tests.sim.migration.test_features import KEY, Move
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool

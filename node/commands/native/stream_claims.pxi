@@ -113,7 +113,7 @@ cdef Outcome xclaim(NativeCall call) except FAILED:
                 return DECLINED
         position += 1
 
-    previous_id = -1
+    previous_id = 0  # in a replay, a claim of 0-0 has a meaning of its own
     for entry_id in ids:
         if entry_id <= previous_id:
             return DECLINED

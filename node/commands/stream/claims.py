@@ -61,6 +61,13 @@ class _Claim:
         if self.is_new:
             propagate_consumer(self.call, self.key, self.group_name, self.consumer)
 
+    def restore_idle_time(self) -> None:
+        """Backdate the consumer to the claim's TIME. See `persistence/stream_commands.py`."""
+        self.consumer.seen_ms = self.consumer.active_ms = self.delivered_ms
+        self.call.db.changed_unwatched(self.key)
+        names = self.key, self.group_name, self.consumer_name
+        self.call.propagate(b"XCLAIM", *names, b"0", b"0-0", b"TIME", b"%d" % self.delivered_ms)
+
     def is_idle(self, entry_id: int) -> bool:
         """Whether a pending entry has reached the minimum idle time."""
         pending = self.group.pending[entry_id]
@@ -127,6 +134,8 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
     claim = _Claim(call, key, stream, name, group, consumer, idle_ms, options.delivered_ms)
     claim.deliveries, claim.just_ids = options.deliveries, options.just_ids
     propagate_nothing_else(call)
+    if call.is_replaying and ids == [0]:
+        claim.restore_idle_time()
     reaches_further = options.last_id > group.last_id
     if reaches_further:
         group.last_id = options.last_id

@@ -15,6 +15,7 @@ from shoal.node.resp.native.parser cimport missing_bytes, parse_bulk, parse_head
 from shoal.node.server.native.attributes cimport HEAD_BYTES, Attribute, attribute, load, prefetch_value, store
 from shoal.node.server.native.commands cimport CONNECTION, HANDLER, MULTI, OTHER, REPORT, SCRIPT
 from shoal.node.server.native.dispatch cimport MAX_BATCH_ARGUMENTS, MAX_BATCH_COMMANDS, MAX_REQUEST_BYTES
+from shoal.node.server.native.imported_writes cimport run_imported
 from shoal.node.server.native.requests cimport parse_name, share_of, unread
 from shoal.node.server.native.scripts cimport FIRST_KEY
 
@@ -29,6 +30,7 @@ cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
 cdef Attribute FORWARDING = attribute(Session, "forwarding")
+cdef Attribute IMPORTING = attribute(Session, "importing")
 cdef Attribute LINK = attribute(Session, "link")
 cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
@@ -252,6 +254,8 @@ cdef class NativeInput:
         if load(session, FORWARDING) is not None:
             dispatcher.is_share_over = False
             return self._forwarder.forward(session, load(session, FORWARDING), share)
+        if load(session, IMPORTING) is not None:
+            return run_imported(dispatcher, load(session, IMPORTING), share)
         command = dispatcher.peek(share)
         if command is None or (command.kind == OTHER and command.subcommands is None):
             return False

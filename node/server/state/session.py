@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
 from random import Random
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.spec import CommandSpec
@@ -50,6 +50,18 @@ def is_local_address(address: str) -> bool:
     """Whether `address` is a loopback address or a Unix socket."""
     is_loopback = address.startswith(("127.", "[::1]"))
     return is_loopback or (address.endswith(UNIX_SOCKET_PORT) and address != UNKNOWN_ADDRESS)
+
+
+class SlotImport(NamedTuple):
+    """What compiled code needs to run the writes that the source of a slot migration sends."""
+
+    writer: Session
+    """The session in which they run."""
+    slot_bitmap: bytes
+    is_accepting: Callable[[], bool]
+    """Whether a write may run now. Otherwise it goes to `Session.divert`."""
+    count_input: Callable[[int], None]
+    """Takes the size of the writes that have run."""
 
 
 class ClientConditions(ABC):
@@ -117,6 +129,7 @@ class Session(Call, ClientConditions):
         "entry_id",
         "fd",
         "forwarding",
+        "importing",
         "id",
         "in_exec",
         "is_tls",
@@ -184,6 +197,7 @@ class Session(Call, ClientConditions):
 
         self.blocked: Blocked | None = None
         self.forwarding: Forwarded | None = None
+        self.importing: SlotImport | None = None
         self.link: OutgoingLink | None = None
         """If set, this is no client, and its input consists of replies."""
         self.last_entry: CommandEntry | None = None

@@ -18,7 +18,7 @@ from tests.peers import REDIS7_SERVER, REDIS88_SERVER, VALKEY9_CLI, VALKEY9_SERV
 from tests.processes import mixed_cluster as mixed
 from tests.processes.migration.atomic import finish, migrations, pipeline, start
 from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, Node, running_node, wait_until
-from tests.sim.migration.workload import sample_data
+from tests.sim.migration.workload import sample_data, stream_with_large_groups
 from tests.sim.nodes.cluster import tag_of
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS88_SERVER, VALKEY9_CLI, VALKEY9_SERVER)]
@@ -110,6 +110,35 @@ def test_slots_move_to_valkey_and_back_with_mixed_replicas(tmp_path):
         assert pipeline(ours, [("DEBUG", "DIGEST"), ("XPENDING", stream, "g")]) == [digest, pending]
         assert list(migrations(ours)[0])[: len(status)] == list(status)
         assert [node.info("stats")["sync_full"] for node in (ours, theirs)] == ["1", "1"]
+
+
+@pytest.mark.parametrize(
+    "shard", [(VALKEY, SHOAL), (SHOAL, REDIS7), (SHOAL, REDIS88)], ids=["valkey", "7", "8"]
+)
+def test_other_servers_rebuild_large_consumer_groups(tmp_path, shard):
+    key = tag_of(16383)
+
+    def contents(node: Node) -> list:
+        questions = [
+            ("XINFO", "STREAM", key),
+            ("XPENDING", key, "group", "-", "+", 9000),
+            ("XINFO", "GROUPS", key),
+        ]
+        _, stream, pending, groups = pipeline(node, [("READONLY",), *questions])
+        names = "length", "last-generated-id", "max-deleted-entry-id", "entries-added", "first-entry"
+        fields = [stream[stream.index(name) + 1] for name in names]
+        claims = [(entry_id, consumer, deliveries) for entry_id, consumer, _, deliveries in pending]
+        return [fields, claims, [group[: group.index("lag")] for group in groups]]
+
+    with cluster_of(tmp_path, [shard[0], SHOAL], [shard[1]]) as (target, source, replica):
+        pipeline(source, stream_with_large_groups(key))
+        before = contents(source)
+        start(source, target, 16383, 16383)
+        assert finish(source, target)["state"] == "success"
+        wait_until(
+            lambda: pipeline(replica, [("READONLY",), ("XLEN", key)])[1] == before[0][0], "the replica serves"
+        )
+        assert contents(target) == contents(replica) == before
 
 
 def test_the_source_resumes_once_valkey_has_given_up(tmp_path):

@@ -8,7 +8,7 @@ from hiredis import ReplyError
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.node.dataset.digest import keyspace_digest
 from shoal.node.server.state.context import NodeStopped
-from tests.sim.migration.test_features import Move
+from tests.sim.migration.move import Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
 from tests.sim.nodes.node import Node

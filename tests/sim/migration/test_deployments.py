@@ -6,7 +6,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.node.server.config.config import Renaming
-from tests.sim.migration.test_features import KEY, Move
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import BUS_PORT, PORT
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from itertools import count
 
 import pytest
 from hiredis import ReplyError
@@ -11,72 +10,11 @@ from hiredis import ReplyError
 from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.node.server.cluster.migration import protocol
-from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES, REST_FACTOR
 from shoal.node.server.state.context import NodeStopped
 from shoal.node.server.state.effects import SendToPeer
+from tests.sim.migration.move import KEY, STAYING, TAG, Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
-from tests.sim.nodes.node import BUS_PORT, Node
-
-TAG, STAYING = tag_of(0), tag_of(100)
-KEY = f"{TAG}key"
-
-
-class Move(Cluster):
-    """Slots 0 to 9 move from `source` to `target`."""
-
-    def __init__(self, replicas=(0, 0, 0), **directives) -> None:
-        super().__init__(1, replicas, **directives)
-        self.source, self.target = self.shards[0][0], self.shards[1][0]
-        self.ask(self.source, "SET", KEY, "value")
-
-    def start(self, *options) -> None:
-        self.ask(self.source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", self.target.id, *options)
-
-    def send_keys(self, *keys: str) -> None:
-        """Open slot 0 and move these keys with MIGRATE."""
-        setslot, migrate = ("CLUSTER", "SETSLOT", 0), ("MIGRATE", *self.target.address, "", 0, 1000, "KEYS")
-        self.ask(self.target, *setslot, "IMPORTING", self.source.id)
-        replies = self.ask_all(self.source, [(*setslot, "MIGRATING", self.target.id), (*migrate, *keys)])
-        assert replies == ["OK", "OK"]
-
-    def hold_in_snapshot(self) -> None:
-        """Stop after the first key has reached the target."""
-        self.ask(self.source, "CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
-        self.start()
-        self.run_until(lambda: len(self.target.server.keyspace), "a key arrives")
-
-    def hold_in_handoff(self, *options) -> None:
-        """Stop with the grant in transit."""
-
-        def cut(node, step):
-            if isinstance(step, SendToPeer) and protocol.FAILOVER_GRANTED in step.data:
-                self.network.cut([self.source.host], [self.target.host])
-
-        self.source.before_step = cut
-        self.start(*options)
-        self.run_until(lambda: self.status()["state"] == "failover-granted", "the grant is sent")
-
-    def cut_off_replica(self, shard: int) -> Node:
-        """The other nodes still reach it, so it is never marked FAIL."""
-        primary, replica = self.shards[shard]
-        self.network.cut([primary.host], [replica.host])
-        return replica
-
-    def finish(self) -> dict:
-        self.network.heal()
-        self.source.server.config.rdb_key_save_delay = 0
-        self.run_until(self.is_settled, "the migration ends")
-        return self.status()
-
-    def status(self, node: Node | None = None) -> dict:
-        newest = self.ask(node or self.source, "CLUSTER", "GETSLOTMIGRATIONS")[0]
-        return dict(zip(newest[::2], newest[1::2], strict=True))
-
-    def assert_rolled_back(self, reason: str) -> None:
-        status = self.finish()
-        assert reason in f"{status['state']} {status['message']}"
-        assert self.owner_of(0) is self.source
-        assert not any(len(node.server.keyspace) for node in self.shards[1])
+from tests.sim.nodes.node import BUS_PORT
 
 
 def test_the_targets_shard_hides_the_keys_even_after_a_full_sync():
@@ -120,39 +58,6 @@ def test_transactions_scripts_and_served_clients_reach_the_target():
     assert move.ask(move.target, "GET", KEY) == "valueab"
     assert sorted(move.ask(move.target, "KEYS", "*")) == [KEY, f"{TAG}out"]
     assert move.ask(move.source, "KEYS", "*") == [STAYING]
-
-
-def test_large_values_move_in_pieces_while_they_change():
-    move, sizes = Move((0, 1, 0)), []
-    numbers, stream = range(5000), f"{TAG}stream"
-    move.ask_all(
-        move.source,
-        [
-            ("SET", f"{TAG}string", "x" * 2_000_000, "EX", 1000),
-            ("HSET", f"{TAG}hash", *(item for number in numbers for item in (number, "x" * 300))),
-            ("HEXPIRE", f"{TAG}hash", 1000, "FIELDS", 1, 7),
-            ("RPUSH", f"{TAG}list", *["x" * 1000] * 2000),
-            *(("XADD", stream, f"1-{number + 1}", "a", "x" * 100) for number in numbers),
-            ("XGROUP", "CREATE", stream, "group", 0),
-            ("XREADGROUP", "GROUP", "group", "reader", "COUNT", 3, "STREAMS", stream, ">"),
-            ("XDEL", stream, "1-2", "1-5000"),
-        ],
-    )
-    move.source.before_step = lambda node, step: isinstance(step, SendToPeer) and sizes.append(len(step.data))
-    move.hold_in_snapshot()
-    move.ask_all(
-        move.source, [("APPEND", f"{TAG}string", "y"), ("HDEL", f"{TAG}hash", 1), ("LPOP", f"{TAG}list")]
-    )
-    questions = [
-        ("DEBUG", "DIGEST"),
-        ("READONLY",),
-        ("XINFO", "GROUPS", stream),
-        ("XPENDING", stream, "group"),
-    ]
-    before = move.ask_all(move.source, questions)
-    assert move.finish()["state"] == "success"
-    assert [move.ask_all(node, questions) for node in move.shards[1]] == [before, before]
-    assert max(sizes) < 150_000
 
 
 def test_waiting_clients_learn_that_the_slots_have_moved():
@@ -459,38 +364,6 @@ def test_a_damaged_record_in_nodes_conf_is_not_ignored():
     for damaged in (text.replace(b"leaving", b"left"), text.replace(b"_0-9", b"_9-0")):
         with pytest.raises(NodesConfError):
             parse_config(damaged)
-
-
-@pytest.mark.parametrize(("written_bytes", "rests"), [(1, True), (HURRY_ABOVE_BYTES, False)])
-def test_a_large_container_moves_with_rests_unless_writes_pile_up(written_bytes, rests):
-    move, sent_ms = Move(), []
-    move.ask(move.source, "RPUSH", f"{TAG}list", *["x" * 300] * 6000)
-    move.hold_in_snapshot()
-    move.ask(move.source, "SET", KEY, "x" * written_bytes)
-
-    def record(node, step):
-        if isinstance(step, SendToPeer) and b"RPUSH" in step.data:
-            sent_ms.append(move.scheduler.now)
-
-    move.source.before_step, move.source.clock_ns = record, count(step=1_000_000).__next__
-    assert move.finish()["state"] == "success"
-    assert (sent_ms[-1] - sent_ms[-6] >= 5 * REST_FACTOR) == rests
-
-
-def test_the_step_that_reaches_a_large_value_sends_its_first_piece():
-    move = Move()
-    move.ask(move.source, "SET", KEY, "x" * 2_000_000)
-    move.hold_in_snapshot()
-    assert move.finish()["state"] == "success"
-
-
-def test_a_large_value_after_short_strings_still_moves_in_small_pieces():
-    move, sizes = Move(), []
-    move.ask(move.source, "SET", tag_of(1), "x" * 2_000_000)
-    move.source.before_step = lambda node, step: isinstance(step, SendToPeer) and sizes.append(len(step.data))
-    move.hold_in_snapshot()
-    assert move.finish()["state"] == "success"
-    assert max(sizes) < 150_000
 
 
 def test_a_source_that_is_killed_right_after_migrate_still_redirects():

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from shoal.node.dataset.observers import Change
-from tests.sim.migration.test_features import TAG, Move
+from tests.sim.migration.move import TAG, Move
 from tests.unit.dataset.mirrors import EventMirror, Mirror, Mirrors, Strings
 
 WRITES = ("SET {} 1", "APPEND {} 2", "HSET {} f 1", "HPEXPIRE {} 9 FIELDS 1 f", "DEL {}", "PEXPIRE {} 20")

@@ -8,7 +8,7 @@ from shoal.cluster.slots import home_slot
 from shoal.node.dataset.database import Database
 from shoal.node.persistence.rdb_writer import needs_redis_8_8
 from shoal.node.server.commands.cluster_mode import slot_keys
-from tests.sim.migration.test_features import KEY, STAYING, TAG, Move
+from tests.sim.migration.move import KEY, STAYING, TAG, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.links import WHOLE, Link
 

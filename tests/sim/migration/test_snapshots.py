@@ -8,7 +8,7 @@ import pytest
 
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from tests.sim.checkers import Violation
-from tests.sim.migration.test_features import KEY, Move
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.storage import MemoryDisk
 
 SLOW_DISK_MS = 300

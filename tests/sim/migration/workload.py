@@ -152,3 +152,18 @@ class Workload:
                 raise Violation(f"keys are duplicated on {node}")
         elif node is not owner and keyspace_digest(keyspace) != keyspace_digest(owner.server.keyspace):
             raise Violation(f"the replica {node} differs from its primary")
+
+
+def stream_with_large_groups(key: str) -> list[Command]:
+    """Return the commands for a stream whose pending entries include trimmed, deleted and claimed ones."""
+    return [
+        *(("XADD", key, f"1-{number}", "job", number) for number in range(1, 5001)),
+        ("XGROUP", "CREATE", key, "group", 0),
+        ("XGROUP", "CREATE", key, "late", "1-4900"),
+        ("XGROUP", "CREATECONSUMER", key, "group", "idle"),
+        *(("XREADGROUP", "GROUP", "group", read % 3, "COUNT", 70, "STREAMS", key, ">") for read in range(70)),
+        ("XREADGROUP", "GROUP", "late", "reader", "STREAMS", key, ">"),
+        ("XCLAIM", key, "group", "rescuer", 0, "1-5", "1-2000", "TIME", 1234, "RETRYCOUNT", 7),
+        ("XTRIM", key, "MINID", "1-250"),
+        ("XDEL", key, "1-2000", "1-5000"),
+    ]

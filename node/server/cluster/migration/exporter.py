@@ -25,12 +25,9 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.propagation import Propagation
 
-SLICE_NS = 2_000_000
-"""How long one turn encodes keys."""
-REST_FACTOR = 32
-"""A step in a large container is followed by a rest this many times as long. Its elements cost the target as
-much as the source, so both nodes have most of their time for clients.
-"""
+SLICE_NS = 1_000_000
+"""How long one turn encodes keys while clients are active."""
+IDLE_SLICE_NS = 3_000_000
 MAX_REST_MS = 40
 HURRY_ABOVE_BYTES = 4 * 1024 * 1024
 """There are no rests once this many writes have been collected, because they take memory until the end."""
@@ -64,6 +61,8 @@ class Exporter(Transfer):
         self._selection = protocol.Selection()
         self._requests: deque[bytes] = deque()
         self._snapshot: SlotSnapshot | None = None
+        self._commands_seen = context.statistics.commands
+        """The number of commands that clients had run before the last slice."""
         self._limit = CopyLimit(context, CopyJob.MIGRATION)
         context.keyspace.copies.add(self, CopyJob.MIGRATION)
 
@@ -133,16 +132,27 @@ class Exporter(Transfer):
         self._send(protocol.SNAPSHOT_EOF)
 
     def _send_slice(self, link: PeerLink, snapshot: SlotSnapshot) -> Steps:
+        """Send keys for one turn. In a large value, active clients then get as much time as that took."""
         context = self._context
-        began_ns, is_slowed = context.clock_ns(), context.config.rdb_key_save_delay > 0
+        began_ns = context.clock_ns()
+        is_slowed = context.config.rdb_key_save_delay > 0
+        is_throttled = self._have_clients_run() and self.job.buffered_bytes <= HURRY_ABOVE_BYTES
+        until_ns = began_ns + (SLICE_NS if is_throttled else IDLE_SLICE_NS)
         while link.has_room and not snapshot.done:
             self._send_data(link, snapshot.step(1) if is_slowed else snapshot.step())
-            if is_slowed or snapshot.is_in_large_container or context.clock_ns() > began_ns + SLICE_NS:
+            if is_slowed or context.clock_ns() > until_ns:
                 break
         self.job.copied_keys = snapshot.keys_written
-        rests = snapshot.is_in_large_container and self.job.buffered_bytes <= HURRY_ABOVE_BYTES
-        rest_ms = REST_FACTOR * (context.clock_ns() - began_ns) // 1_000_000 if rests else 0
-        yield from self._rest(min(rest_ms, MAX_REST_MS))
+        elapsed_ms = (context.clock_ns() - began_ns) // 1_000_000
+        yield from self._rest(
+            min(elapsed_ms, MAX_REST_MS) if is_throttled and snapshot.is_in_large_value else 0
+        )
+
+    def _have_clients_run(self) -> bool:
+        """Whether the node has run a command since the last call."""
+        before = self._commands_seen
+        self._commands_seen = self._context.statistics.commands
+        return self._commands_seen != before
 
     def _rest(self, rest_ms: int) -> Steps:
         """Yield at least once. `rdb-key-save-delay` prolongs the rest, and may change during it."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
@@ -20,7 +21,7 @@ from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import AdvanceMigrations
-from shoal.node.server.state.session import Session
+from shoal.node.server.state.session import Session, SlotImport
 
 MAX_EPOCH_LEAD = 1 << 32
 """A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""
@@ -51,10 +52,16 @@ class Importer(Transfer):
         self._has_input = False
         self._record = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
-    def attach(self, session: Session, databases: int) -> None:
+    def attach(self, session: Session, databases: int, is_suspended: Callable[[], bool]) -> None:
         """Accept the source's connection. The record is saved before the reply lets any key arrive."""
         self._session = session
         self._loader.begin(each for each in self._databases if each.index < databases)
+        session.importing = SlotImport(
+            writer=self._loader.session,
+            slot_bitmap=self.job.slots.to_bytes(SLOT_COUNT // 8, "little"),
+            is_accepting=lambda: self.job.outcome is None and not (is_suspended() or self._storage_problem()),
+            count_input=self._count_input,
+        )
         session.no_evict = True
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)
@@ -118,7 +125,7 @@ class Importer(Transfer):
 
     def disconnect(self) -> None:
         if self._session is not None:
-            self._session.divert = None
+            self._session.divert = self._session.importing = None
             if not self._session.closing:
                 self._session.close_after_reply()
 
@@ -128,8 +135,7 @@ class Importer(Transfer):
         """Handle a command from the source. After a failure, the rest is ignored."""
         if self.job.outcome is not None:
             return
-        self._has_input = True
-        self._heard()
+        self._count_input(0)
         try:
             self._check_can_store()
             self._handle(argv)
@@ -137,8 +143,13 @@ class Importer(Transfer):
             self.job.decide(State.FAILED, str(error))
             self._context.effects.append(AdvanceMigrations())
 
+    def _count_input(self, data_bytes: int) -> None:
+        """Note a sign of life. Only data counts as copied, because tools take that for progress."""
+        self._has_input = True
+        self._heard()
+        self.job.copied_bytes += data_bytes
+
     def _handle(self, argv: Arguments) -> None:
-        """Only data counts as copied, because tools take that for progress."""
         if len(argv) < 3 or argv[0].upper() != b"CLUSTER" or argv[1].upper() != b"SYNCSLOTS":
             self.job.copied_bytes += sum(map(len, argv))
             self._loader.apply(argv)
@@ -164,13 +175,18 @@ class Importer(Transfer):
             raise MigrationError(f"{_OOM}: the slots need {size} bytes, and maxmemory is {limit}")
 
     def _check_can_store(self) -> None:
+        if problem := self._storage_problem():
+            raise MigrationError(problem)
+
+    def _storage_problem(self) -> str:
         gates = self._context.gates
         if not gates.is_primary:
-            raise MigrationError("A failover occurred during slot import")
+            return "A failover occurred during slot import"
         if gates.is_out_of_memory:
-            raise MigrationError(_OOM)
+            return _OOM
         if gates.aof_error is not None or gates.cannot_save:
-            raise MigrationError("The target cannot write to its disk")
+            return "The target cannot write to its disk"
+        return ""
 
     def supervise(self) -> None:
         super().supervise()

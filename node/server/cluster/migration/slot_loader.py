@@ -41,9 +41,9 @@ class SlotLoader:
     ) -> None:
         self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
         self._context, self._replay, self._slots = context, replay, slots
-        self._session = replay.new_session(0, "", lambda reply: None)
-        self._session.is_replay = False  # these writes are not in the replication stream yet
-        self._session.in_exec = True  # they must not block
+        self.session = replay.new_session(0, "", lambda reply: None)
+        self.session.is_replay = False  # these writes are not in the replication stream yet
+        self.session.in_exec = True  # they must not block
         self._rdb = RdbLoader(context.keyspace, keep_expired=True, verify_checksum=False)
         self.databases = {0}
         """Those that the source may write to. Valkey's others are not whole, so they cannot come."""
@@ -73,7 +73,7 @@ class SlotLoader:
         if self._propagation.is_wanted:
             for database, run in groupby(events, lambda event: event.database):
                 commands = list(_commands(run, reader.encodings))
-                self._propagation.send_encoded(database, encode_commands(commands), [self._session])
+                self._propagation.send_encoded(database, encode_commands(commands), [self.session])
         reader.encodings.clear()
         return self._rdb.loaded - before
 
@@ -88,17 +88,17 @@ class SlotLoader:
             if entry.spec.name in _IGNORED:
                 return
             if entry.spec.name == "SELECT" and (number := parse_integer(argv[1])) in self.databases:
-                self._session.db = self._keyspace.databases[number]
+                self.session.db = self._keyspace.databases[number]
                 return
             if (
                 not entry.changes_data
                 or entry.spec.name == "MIGRATE"
-                or not self._slots >> slot_of_write(entry, self._session.db, argv) & 1
+                or not self._slots >> slot_of_write(entry, self.session.db, argv) & 1
             ):
                 raise CommandError(
                     "it is not a write to the migrating slots of database 0 or to a whole database"
                 )
-            self._replay.apply_imported(self._session, entry, argv)
+            self._replay.apply_imported(self.session, entry, argv)
         except MemoryError as error:
             self._context.stop("an import", error)
         except Exception as error:
@@ -127,7 +127,9 @@ def _commands(
     """A value that needs RESTORE goes on as it came. Encoding it again could take seconds, in one step."""
     for event in events:
         for _, key, value, expiry_ms, _, _ in (event,) if isinstance(event, RdbEntry) else event.entries():
-            if (event.database, key) in encodings and codec_of(value).commands(key, value) is None:
+            if type(value) is bytes and expiry_ms is None:
+                yield b"SET", key, value
+            elif (event.database, key) in encodings and codec_of(value).commands(key, value) is None:
                 restore = b"RESTORE", key, b"0", seal_parts(encodings.pop((event.database, key)))
                 yield from with_expiry(iter([restore]), key, expiry_ms)
             else:

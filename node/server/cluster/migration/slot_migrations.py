@@ -124,7 +124,7 @@ class SlotMigrations:
         is_expected = job.state is State.CONNECTING and (job.slots, job.source) == (slots, source.id)
         if importer is None or job.outcome is not None or not is_expected:
             raise CommandError("ERR A slot migration with this name exists or was cancelled")
-        importer.attach(session, databases)
+        importer.attach(session, databases, lambda: self.is_suspended)
         session.divert = partial(self._receive, importer)
 
     def fail_import(self, name: str, reason: str) -> None:

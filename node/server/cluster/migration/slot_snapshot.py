@@ -8,7 +8,6 @@ A whole database's definitions precede its keys, so that the target's indexes ar
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator
 
 from shoal.cluster.slot_sets import slots_of
@@ -18,21 +17,26 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.types.module_values import OWN_DATA, Command
 from shoal.node.dataset.types.sizes import value_bytes
-from shoal.node.dataset.types.values import Value, copy_value, effort_of
+from shoal.node.dataset.types.values import Value
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.aof_writer import commands_for, with_expiry
-from shoal.node.persistence.codecs import ELEMENTS_PER_COMMAND, codec_of
+from shoal.node.persistence.codecs import codec_of
 from shoal.node.persistence.rdb_format import RDB_VERSION_OF_EXPIRING_FIELDS
 from shoal.node.persistence.rdb_writer import RdbWriter
-from shoal.node.resp.writer import encode_command
+from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.cluster.migration import protocol
+
+if IS_COMPILED:
+    from shoal.node.persistence.native.command_chunks import encode_chunk
+else:
+    from shoal.node.persistence.command_chunks import encode_chunk
 
 STEP_BYTES = 60 * 1024
 """The target reads this much in one turn."""
-STRING_STEPS = 3 if IS_COMPILED else 1
-"""Steps per message while there are only short strings. They load so fast that its overhead matters."""
 MAX_MESSAGE_BYTES = 4 * STEP_BYTES
 """After a stall, many keys have been written early. The target makes room only between messages."""
+CHUNK_BYTES = STEP_BYTES // 4
+"""The commands of a large value are encoded in chunks of about this size."""
 LARGE_BYTES = 1024 * 1024
 
 
@@ -46,7 +50,7 @@ class SlotSnapshot:
             for data in database.own_data():
                 self._commands.add_own_data(database.index, data.commands())
         self._definitions = self._commands.take()
-        self._iterator = SnapshotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
+        self._iterator = _SlotIterator(keyspace, self._rdb or self._commands, slots_of(slots))
         self.total_keys = self._iterator.total
 
     @property
@@ -56,39 +60,35 @@ class SlotSnapshot:
 
     @property
     def done(self) -> bool:
-        return self._iterator.done and not (self._commands.postponed or self._definitions)
+        return self._iterator.done and not self._definitions
 
     @property
     def keys_written(self) -> int:
         return self._iterator.keys_written
 
     @property
-    def is_in_large_container(self) -> bool:
-        return self._commands.container_bytes > LARGE_BYTES
+    def is_in_large_value(self) -> bool:
+        return self._iterator.is_in_large_value
 
-    def step(self, budget: int = 0) -> bytes:
-        """Return about `budget` bytes, or those of a usual step, plus the keys that were written early."""
-        commands = b""
-        for _ in range(1 if budget else STRING_STEPS):
-            self._write(budget or STEP_BYTES)
-            commands = self._commands.take()
-            if self.done or commands or self._rdb is None or self._rdb.has_other_values:
-                break
+    def step(self, budget: int = STEP_BYTES) -> bytes:
+        """Return about `budget` bytes, plus the keys that were written early."""
+        if self._iterator.step(budget) and self._rdb is not None:
+            self._rdb.end()
+        commands = self._commands.take()
         data = b"" if self._rdb is None else self._rdb.take()
         parts = (data[start : start + MAX_MESSAGE_BYTES] for start in range(0, len(data), MAX_MESSAGE_BYTES))
         first, self._definitions = self._definitions, b""
-        return b"".join([first, *(protocol.message(protocol.RDB, part) for part in parts), commands])
-
-    def _write(self, budget: int) -> None:
-        if self._rdb is not None:
-            self._rdb.has_other_values = False
-        if not self._commands.postponed and self._iterator.step(budget) and self._rdb is not None:
-            self._rdb.end()
-        if self._commands.postponed:
-            self._commands.write_postponed(budget)
+        return first + b"".join(protocol.message(protocol.RDB, part) for part in parts) + commands
 
     def close(self) -> None:
         self._iterator.stop()
+
+
+class _SlotIterator(SnapshotIterator):
+    """Also writes a value in pieces if it has few elements but many bytes."""
+
+    def _is_large(self, value: Value) -> bool:
+        return value_bytes(value) > LARGE_BYTES or super()._is_large(value)
 
 
 class _CommandSink:
@@ -97,23 +97,10 @@ class _CommandSink:
     def __init__(self) -> None:
         self._parts: list[bytes] = []
         self._selection = protocol.Selection()
-        self.postponed: deque[tuple[int, Iterator[Command], int]] = deque()
-        """The database, remaining commands and size of each value that has few elements but many bytes."""
-        self._part_bytes = 0
-        self.container_bytes = 0
-        """How much has been written of the container that is being written in pieces."""
-
-    @property
-    def held_bytes(self) -> int:
-        return self._part_bytes + sum(size for _, _, size in self.postponed)
+        self.held_bytes = 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
-        if not _is_bulky(value):
-            return sum(self._write(database, argv) for argv in commands_for(key, value, expiry_ms))
-        size, value = value_bytes(value), copy_value(value)
-        commands = _pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms)
-        self.postponed.append((database, commands, size))
-        return LARGE_BYTES
+        return self._write(database, encode_commands(commands_for(key, value, expiry_ms)))
 
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
@@ -123,32 +110,23 @@ class _CommandSink:
 
     def add_own_data(self, database: int, commands: Iterator[Command]) -> None:
         for argv in commands:
-            self._write(database, (OWN_DATA, *argv))
+            self._write(database, encode_command((OWN_DATA, *argv)))
 
     def write_in_pieces(self, database: int, commands: Iterator[Command]) -> Iterator[int]:
-        for argv in commands:
-            size = self._write(database, argv)
-            self.container_bytes += size
-            yield size
-        self.container_bytes = 0
+        while chunk := encode_chunk(commands, CHUNK_BYTES):
+            yield self._write(database, chunk)
 
-    def write_postponed(self, budget: int) -> None:
-        database, commands, _ = self.postponed[0]
-        for argv in commands:
-            budget -= self._write(database, argv)
-            if budget <= 0:
-                return
-        self.postponed.popleft()
-
-    def _write(self, database: int, argv: Command) -> int:
-        self._parts.append(self._selection.change_to(database) + encode_command(argv))
-        self._part_bytes += len(self._parts[-1]) + PART_BYTES
+    def _write(self, database: int, commands: bytes) -> int:
+        self._parts.append(self._selection.change_to(database) + commands)
+        self.held_bytes += len(self._parts[-1]) + PART_BYTES
         return len(self._parts[-1])
 
     def take(self) -> bytes:
-        """The commands end in database 0, as they began."""
-        parts, self._parts, self._part_bytes = self._parts, [], 0
-        return b"".join([*parts, self._selection.change_to(0)])
+        """Return and clear the commands. They end in database 0, as they began."""
+        commands = b"".join(self._parts) + self._selection.change_to(0)
+        self._parts.clear()
+        self.held_bytes = 0
+        return commands
 
 
 class _RdbSink(RdbWriter):
@@ -157,22 +135,7 @@ class _RdbSink(RdbWriter):
     def __init__(self, commands: _CommandSink) -> None:
         super().__init__(checksum=False)
         self._commands = commands
-        self.has_other_values = False
-        """Whether the step has more than short strings, which come through `add_batch`."""
         self.header({}, RDB_VERSION_OF_EXPIRING_FIELDS)
-
-    def add(
-        self,
-        database: int,
-        key: bytes,
-        value: Value,
-        expiry_ms: int | None,
-        access: AccessInfo = NO_ACCESS_INFO,
-    ) -> int:
-        self.has_other_values = True
-        if _is_bulky(value):
-            return self._commands.add(database, key, value, expiry_ms, access)
-        return super().add(database, key, value, expiry_ms, access)
 
     def add_in_pieces(
         self,
@@ -184,18 +147,8 @@ class _RdbSink(RdbWriter):
     ) -> Iterator[int]:
         commands = _pieces(key, value, expiry_ms)
         if commands is None:
-            return map(self._note_piece, super().add_in_pieces(database, key, value, expiry_ms, access))
+            return super().add_in_pieces(database, key, value, expiry_ms, access)
         return self._commands.write_in_pieces(database, commands)
-
-    def _note_piece(self, size: int) -> int:
-        self.has_other_values = True
-        return size
-
-
-def _is_bulky(value: Value) -> bool:
-    if isinstance(value, (bytes, bytearray)):
-        return len(value) > LARGE_BYTES
-    return effort_of(value) > ELEMENTS_PER_COMMAND and value_bytes(value) > LARGE_BYTES
 
 
 def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[Command] | None:
