@@ -1,4 +1,4 @@
-"""Clients that measure their latency while slots move."""
+"""Moves slots, and runs clients that measure their latency meanwhile."""
 
 from __future__ import annotations
 
@@ -13,8 +13,34 @@ from multiprocessing.connection import Connection as Pipe
 
 import hiredis
 
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.ports import HOST
 from tests.processes.cluster_load import Connection
+from tests.processes.migration.atomic import is_idle, start
+from tests.processes.mixed_cluster import slots_view
+from tests.processes.nodes import Node, wait_until
+
+GIVE_UP_AFTER_SECONDS = 600
+CLIENT_REST_SECONDS = 0.0002
+"""A client that never rests would take one core away from the nodes."""
+
+
+def slot_tags() -> list[str]:
+    """Return a hash tag for each slot."""
+    numbers = {key_slot(b"%d" % number): number for number in range(200_000)}
+    return [f"{{{numbers[slot]}}}" for slot in range(SLOT_COUNT)]
+
+
+def move_atomically(source: Node, target: Node, slots: int) -> None:
+    """Move the first slots with CLUSTER MIGRATESLOTS, and wait until the source has deleted its keys."""
+    start(source, target, 0, slots - 1)
+    deadline = time.monotonic() + GIVE_UP_AFTER_SECONDS
+    while not is_idle(source) and time.monotonic() < deadline:
+        time.sleep(0.02)
+
+
+def wait_for_agreement(nodes: Sequence[Node]) -> None:
+    wait_until(lambda: all(slots_view(node) == slots_view(nodes[0]) for node in nodes), "the nodes agree")
 
 
 @dataclass
@@ -29,12 +55,10 @@ def p99(values: Sequence[float]) -> float:
 
 
 @contextmanager
-def client(port: int, commands: Sequence[tuple[bytes, ...]], rest_seconds: float = 0) -> Iterator[Observed]:
+def client(port: int, commands: Sequence[tuple[bytes, ...]]) -> Iterator[Observed]:
     """Repeat commands one at a time in another process. The result is filled in at the end of the block."""
     ours, theirs = multiprocessing.Pipe()
-    process = multiprocessing.get_context("fork").Process(
-        target=_run, args=(theirs, port, commands, rest_seconds)
-    )
+    process = multiprocessing.get_context("fork").Process(target=_run, args=(theirs, port, commands))
     process.start()
     theirs.close()
     observed = Observed()
@@ -48,7 +72,7 @@ def client(port: int, commands: Sequence[tuple[bytes, ...]], rest_seconds: float
         process.join()
 
 
-def _run(pipe: Pipe, first_port: int, commands: Sequence[tuple[bytes, ...]], rest_seconds: float) -> None:
+def _run(pipe: Pipe, first_port: int, commands: Sequence[tuple[bytes, ...]]) -> None:
     observed, owners = Observed(), dict[bytes, int]()
     connections = {first_port: Connection((HOST, first_port))}
 
@@ -74,6 +98,5 @@ def _run(pipe: Pipe, first_port: int, commands: Sequence[tuple[bytes, ...]], res
             else:
                 owners[command[1]] = port
         observed.seconds.append(time.perf_counter() - started)
-        if rest_seconds:
-            time.sleep(rest_seconds)
+        time.sleep(CLIENT_REST_SECONDS)
     pipe.send((observed.seconds, observed.errors))

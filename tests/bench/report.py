@@ -64,7 +64,7 @@ class Table:
         cells = [
             format(figures[name], self._number_format) if name in figures else "" for name in self._servers
         ]
-        if self._has_ratio:
+        if self._has_ratio and self._reference in figures:
             ratio = figures["shoal"] / figures[self._reference]
             cells.append(f"{ratio:.2f}")
             if ratio < at_least or (at_most is not None and ratio > at_most):

@@ -18,21 +18,22 @@ from random import Random
 from statistics import median
 from typing import NamedTuple
 
-from shoal.cluster.slots import key_slot
 from tests.bench.load import cpu_seconds
-from tests.bench.migration_load import client, p99
+from tests.bench.migration_load import (
+    GIVE_UP_AFTER_SECONDS,
+    client,
+    move_atomically,
+    p99,
+    slot_tags,
+    wait_for_agreement,
+)
 from tests.bench.servers import PROGRAMS, SHOAL, connected, send_all
 from tests.processes.launcher import TOOL
-from tests.processes.migration.atomic import is_idle, start
-from tests.processes.mixed_cluster import slots_view
-from tests.processes.nodes import Node, running_cluster, wait_until
+from tests.processes.nodes import Node, running_cluster
 
 DIRECTIVES = ("--enable-debug-command", "local", "--cluster-node-timeout", "60000")
 """DEBUG DIGEST blocks a node, which must not count as a failure."""
 VALUE = b"x" * 100
-GIVE_UP_AFTER_SECONDS = 600
-CLIENT_REST_SECONDS = 0.0002
-"""A client that never rests would take one core away from the nodes."""
 TARGETS = {"atomic/valkey": 1}
 """How many times as fast as these cases `atomic/shoal` must be."""
 MAX_PAUSE_MS = 50
@@ -46,13 +47,6 @@ class Run(NamedTuple):
     longest_wait_ms: float
 
 
-def _atomic(source: Node, target: Node, slots: int) -> None:
-    start(source, target, 0, slots - 1)
-    deadline = time.monotonic() + GIVE_UP_AFTER_SECONDS
-    while not is_idle(source) and time.monotonic() < deadline:
-        time.sleep(0.01)
-
-
 def _shoal(source: Node, target: Node, slots: int) -> None:
     options = ("--to", target.address, "--ranges", f"0-{slots - 1}", "--yes")
     command = [*TOOL, "reshard", source.address, *options]
@@ -61,8 +55,8 @@ def _shoal(source: Node, target: Node, slots: int) -> None:
 
 CASES: dict[str, tuple[Tool, tuple[str, ...]]] = {
     "shoal/shoal": (_shoal, SHOAL),
-    "atomic/valkey": (_atomic, PROGRAMS["valkey9"].command),
-    "atomic/shoal": (_atomic, SHOAL),
+    "atomic/valkey": (move_atomically, PROGRAMS["valkey9"].command),
+    "atomic/shoal": (move_atomically, SHOAL),
 }
 """By tool and nodes. `atomic` is CLUSTER MIGRATESLOTS, until the source has deleted its keys."""
 
@@ -81,10 +75,8 @@ def measure(tool: Tool, server: tuple[str, ...], keys: list[bytes], slots: int, 
             send_all(connection, ((b"SET", key, VALUE) for key in keys))
         digest = source.ask("DEBUG", "DIGEST")
         for _ in range(runs):
-            wait_until(
-                lambda: all(slots_view(node) == slots_view(nodes[0]) for node in nodes), "the nodes agree"
-            )
-            with client(source.port, commands, CLIENT_REST_SECONDS) as observed:
+            wait_for_agreement(nodes)
+            with client(source.port, commands) as observed:
                 before, started = sum(cpu_seconds(node.pid) for node in nodes), time.monotonic()
                 tool(source, target, slots)
                 seconds, used = (
@@ -108,10 +100,8 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=5, help="how often each is measured")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON")
     options = parser.parse_args()
-    tags = {key_slot(b"%d" % number): number for number in range(200_000)}
-    keys = [
-        b"{%d}:%d" % (tags[slot], n) for slot in range(options.slots) for n in range(options.keys_per_slot)
-    ]
+    tags = slot_tags()[: options.slots]
+    keys = [f"{tag}:{number}".encode() for tag in tags for number in range(options.keys_per_slot)]
     measured = {name: measure(*CASES[name], keys, options.slots, options.runs) for name in options.cases}
     rates = {name: len(keys) / median(run.seconds for run in runs) for name, runs in measured.items()}
     shares = {name: rate / rates[options.cases[0]] for name, rate in rates.items()}
