@@ -96,7 +96,7 @@ def _within_size(name: bytes, key: bytes, batch: Sequence[bytes], per_element: i
 
 
 def _appends(key: bytes, value: StringValue) -> Iterator[Command]:
-    for start in range(0, len(value), BYTES_PER_COMMAND):
+    for start in range(0, len(value) or 1, BYTES_PER_COMMAND):
         yield b"APPEND", key, bytes(memoryview(value)[start : start + BYTES_PER_COMMAND])
 
 

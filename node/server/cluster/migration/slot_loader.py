@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.module_values import DELETE_OWN_DATA, OWN_DATA
-from shoal.node.persistence.aof_writer import commands_for, with_expiry
+from shoal.node.persistence.aof_writer import with_expiry
 from shoal.node.persistence.codecs import codec_of
+from shoal.node.persistence.command_chunks import encode_key
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.persistence.rdb_primitives import seal_parts
@@ -72,8 +73,8 @@ class SlotLoader:
         self._keyspace.changes += self._rdb.loaded - before
         if self._propagation.is_wanted:
             for database, run in groupby(events, lambda event: event.database):
-                commands = list(_commands(run, reader.encodings))
-                self._propagation.send_encoded(database, encode_commands(commands), [self.session])
+                commands = b"".join(_encode_event(event, reader.encodings) for event in run)
+                self._propagation.send_encoded(database, commands, [self.session])
         reader.encodings.clear()
         return self._rdb.loaded - before
 
@@ -121,16 +122,18 @@ def delete_own_data(database: Database, propagation: Propagation) -> None:
     database.drop_own_data()
 
 
-def _commands(
-    events: Iterable[RdbEntry | EntryBatch], encodings: dict[tuple[int, bytes], list[bytes]]
-) -> Iterator[tuple[bytes, ...]]:
-    """A value that needs RESTORE goes on as it came. Encoding it again could take seconds, in one step."""
-    for event in events:
-        for _, key, value, expiry_ms, _, _ in (event,) if isinstance(event, RdbEntry) else event.entries():
-            if type(value) is bytes and expiry_ms is None:
-                yield b"SET", key, value
-            elif (event.database, key) in encodings and codec_of(value).commands(key, value) is None:
-                restore = b"RESTORE", key, b"0", seal_parts(encodings.pop((event.database, key)))
-                yield from with_expiry(iter([restore]), key, expiry_ms)
-            else:
-                yield from commands_for(key, value, expiry_ms)
+def _encode_event(event: RdbEntry | EntryBatch, encodings: dict[tuple[int, bytes], list[bytes]]) -> bytes:
+    """Return the commands that create the loaded keys.
+
+    A module's value that needs RESTORE goes on as it came. Encoding it again could take seconds, in one step.
+    """
+    if isinstance(event, EntryBatch):
+        return b"".join(
+            encode_key(key, text if value is None else value, expiry_ms)
+            for (key, text, expiry_ms, _), value in zip(event.strings.records(), event.values, strict=True)
+        )
+    parts = encodings.pop((event.database, event.key), None)
+    if parts is None or codec_of(event.value).commands(event.key, event.value) is not None:
+        return encode_key(event.key, event.value, event.expiry_ms)
+    restore = b"RESTORE", event.key, b"0", seal_parts(parts)
+    return encode_commands(with_expiry(iter([restore]), event.key, event.expiry_ms))

@@ -8,7 +8,7 @@ A whole database's definitions precede its keys, so that the target's indexes ar
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from shoal.cluster.slot_sets import slots_of
 from shoal.node.dataset.copies import PART_BYTES
@@ -18,25 +18,16 @@ from shoal.node.dataset.storage.records import NO_ACCESS_INFO, AccessInfo
 from shoal.node.dataset.types.module_values import OWN_DATA, Command
 from shoal.node.dataset.types.sizes import value_bytes
 from shoal.node.dataset.types.values import Value
-from shoal.node.implementation import IS_COMPILED
-from shoal.node.persistence.aof_writer import commands_for, with_expiry
-from shoal.node.persistence.codecs import codec_of
+from shoal.node.persistence.command_chunks import encode_key, encode_key_in_chunks
 from shoal.node.persistence.rdb_format import RDB_VERSION_OF_EXPIRING_FIELDS
 from shoal.node.persistence.rdb_writer import RdbWriter
-from shoal.node.resp.writer import encode_command, encode_commands
+from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
-
-if IS_COMPILED:
-    from shoal.node.persistence.native.command_chunks import encode_chunk
-else:
-    from shoal.node.persistence.command_chunks import encode_chunk
 
 STEP_BYTES = 60 * 1024
 """The target reads this much in one turn."""
 MAX_MESSAGE_BYTES = 4 * STEP_BYTES
 """After a stall, many keys have been written early. The target makes room only between messages."""
-CHUNK_BYTES = STEP_BYTES // 4
-"""The commands of a large value are encoded in chunks of about this size."""
 LARGE_BYTES = 1024 * 1024
 
 
@@ -100,21 +91,20 @@ class _CommandSink:
         self.held_bytes = 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
-        return self._write(database, encode_commands(commands_for(key, value, expiry_ms)))
+        return self._write(database, encode_key(key, value, expiry_ms))
 
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        commands = _pieces(key, value, expiry_ms) or commands_for(key, value, expiry_ms)
-        return self.write_in_pieces(database, commands)
+        chunks = encode_key_in_chunks(key, value, expiry_ms) or [encode_key(key, value, expiry_ms)]
+        return self.write_chunks(database, chunks)
 
     def add_own_data(self, database: int, commands: Iterator[Command]) -> None:
         for argv in commands:
             self._write(database, encode_command((OWN_DATA, *argv)))
 
-    def write_in_pieces(self, database: int, commands: Iterator[Command]) -> Iterator[int]:
-        while chunk := encode_chunk(commands, CHUNK_BYTES):
-            yield self._write(database, chunk)
+    def write_chunks(self, database: int, chunks: Iterable[bytes]) -> Iterator[int]:
+        return (self._write(database, chunk) for chunk in chunks)
 
     def _write(self, database: int, commands: bytes) -> int:
         self._parts.append(self._selection.change_to(database) + commands)
@@ -145,14 +135,7 @@ class _RdbSink(RdbWriter):
         expiry_ms: int | None,
         access: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
-        commands = _pieces(key, value, expiry_ms)
-        if commands is None:
+        chunks = encode_key_in_chunks(key, value, expiry_ms)
+        if chunks is None:
             return super().add_in_pieces(database, key, value, expiry_ms, access)
-        return self._commands.write_in_pieces(database, commands)
-
-
-def _pieces(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[Command] | None:
-    """Return short commands that create the key, or None if its type has only RESTORE."""
-    codec = codec_of(value)
-    commands = (codec.short_commands or codec.commands)(key, value)
-    return None if commands is None else with_expiry(commands, key, expiry_ms)
+        return self._commands.write_chunks(database, chunks)
