@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from hashlib import sha1
 
@@ -52,3 +53,16 @@ def test_script_load_protects_a_script_that_eval_cached() -> None:
     for number in range(2, KEPT_FROM_EVAL + 3):
         client("EVAL", script(number)[0], 0)
     assert kept(client, [1, 2, 3]) == [1, 0, 1]
+
+
+def test_a_library_that_arrived_without_lua_is_compiled_once_lua_can_be_imported(monkeypatch) -> None:
+    world = World()
+    ask = world.client()
+    world.server.keyspace.functions = (
+        b"#!lua name=a\nredis.register_function('f', function() return 7 end)",
+    )
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, "shoal.node.scripting.interpreter", None)
+        assert "cannot load the code of Lua" in str(ask("FCALL", "f", 0))
+    assert "TRYAGAIN" in str(ask("FCALL", "f", 0))
+    assert ask("FCALL", "f", 0) == 7
