@@ -85,7 +85,7 @@ from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import LayoutPlan
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import agreement, keepers
+from shoal.cluster.voters import agreement, compaction, keepers
 
 CRON_MS = 100
 
@@ -418,6 +418,7 @@ class ClusterMachine:
             joining.advance(context)
         specs.advance(context)
         keepers.follow_voters(context)
+        compaction.advance(context)
         keepers.spread(context)
         upkeep.advance(context)
         rollouts.advance(context)

@@ -31,7 +31,7 @@ from shoal.cluster.slot_owners import epochs, old_files, ownership
 from shoal.cluster.state import record, sentinel_state, spec, term_state, upkeep, voter_list
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import agreement, keepers
+from shoal.cluster.voters import agreement, compaction, keepers
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
@@ -110,6 +110,8 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             agreement.receive(context, sender, module, link)
         case Module() as module if module.module == record.MODULE_ID:
             keepers.receive(context, sender, module, link)
+        case Module() as module if module.module == compaction.MODULE_ID:
+            compaction.receive(sender, module)
         case Module() as module if module.module == sentinel_state.MODULE_ID:
             requested_failover.receive(context, sender, module, link)
         case Module() as module if module.module == upkeep.MODULE_ID:

@@ -91,10 +91,17 @@ def is_latest(context: Context, handoff: Handoff) -> bool:
         source = me.shard_id
     else:
         source = handoff.peer_shard if _source_says(context, handoff, MessageFlag.EXPORTING) else ""
-    return keepers.is_agreed(context, news_for_record(context, handoff)) and not any(
-        move[:2] > (handoff.epoch, me.config_epoch if move.source_shard == handoff.peer_shard else inf)
-        for move in context.view.record.moves
-        if move.slots & handoff.slots and not (source and move.source_shard == source)
+    if not keepers.is_agreed(context, news_for_record(context, handoff)):
+        return False
+    return not is_fenced(context.view.record, handoff, me.config_epoch, source)
+
+
+def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_source: str) -> bool:
+    """Whether the record has a greater move of one of the handoff's slots."""
+    return any(
+        move[:2] > (handoff.epoch, config_epoch if move.source_shard == handoff.peer_shard else inf)
+        for move in record.moves
+        if move.slots & handoff.slots and not (ignored_source and move.source_shard == ignored_source)
     )
 
 

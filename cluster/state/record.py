@@ -6,11 +6,11 @@ Each part only grows. So nodes that merge their copies in any order end equal. S
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from shoal.cluster.slot_sets import without
+from shoal.cluster.slot_sets import ALL_SLOTS, without
 from shoal.cluster.state.handoff_records import format_ranges, parse_ranges
 from shoal.cluster.state.markers import (
     NO_POSITION,
@@ -28,6 +28,8 @@ from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_
 MODULE_ID = int.from_bytes(b"ShoalRec")
 CACHED_MOVES = 1024
 """Each save and each packet has all moves, and at most a few are new."""
+CACHED_COPIES = 4
+"""While a change spreads, the peers send only a few different copies."""
 
 
 class ShardEntry(NamedTuple):
@@ -53,6 +55,36 @@ class Move(NamedTuple):
     slots: int
 
 
+def floor_at(epoch: int) -> Move:
+    """The move that replaces all moves with a smaller epoch. See voters/compaction.py."""
+    return Move(epoch, 0, "", ALL_SLOTS)
+
+
+class Watermark(NamedTuple):
+    """A node's promise that it has no open handoff below `epoch`, and will begin none."""
+
+    epoch: int
+    membership: str
+    """A digest of the nodes that it knew then, and of their primaries."""
+
+    def encode(self) -> bytes:
+        return f"{self.epoch} {self.membership}".encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Watermark:
+        """Parse a report. Raises ValueError. Later versions may add parts."""
+        epoch, membership = _parts(payload.decode(), " ", 2)
+        return cls(parse_number(epoch), membership)
+
+
+class _Moves(tuple[Move, ...]):
+    """Moves that are formatted only once, however often the rest of their record changes."""
+
+    @cached_property
+    def text(self) -> str:
+        return ",".join(map(_format_move, self))
+
+
 class Record(NamedTuple):
     """In `keepers`, the empty group means that there are none. `epoch` shows how recent a copy is."""
 
@@ -66,6 +98,14 @@ class Record(NamedTuple):
     def has_started(self) -> bool:
         """Whether all nodes have saved the first keepers. Until then, those do not count."""
         return bool(self.keepers.groups[0])
+
+    @property
+    def floor_epoch(self) -> int:
+        """The epoch below which compaction has fenced all handoffs, or 0."""
+        if sum(move.slots for move in self.moves) != ALL_SLOTS:
+            return 0
+        oldest = min(self.moves)
+        return 0 if oldest.source_shard else oldest.epoch
 
     def entry(self, shard: str) -> ShardEntry:
         return self.shards.get(shard, _NO_ENTRY)
@@ -92,8 +132,8 @@ class Record(NamedTuple):
             f"{shard}/{term}/{position[0]}/{position[1]}/{format_ids(members)}"
             for shard, (term, position, members) in sorted(self.shards.items())
         )
-        moves = ",".join(map(_format_move, self.moves))
-        return f"{shards};{moves};{self.epoch};{self.keepers};{self.ballot}"
+        moves = self.moves if isinstance(self.moves, _Moves) else _Moves(self.moves)
+        return f"{shards};{moves.text};{self.epoch};{self.keepers};{self.ballot}"
 
     def encode(self) -> bytes:
         return str(self).encode()
@@ -110,7 +150,7 @@ def _latest(moves: Iterable[Move]) -> tuple[Move, ...]:
     for move in sorted(moves, reverse=True):
         kept[move[:3]] = kept.get(move[:3], 0) | without(move.slots, seen)
         seen |= move.slots
-    return tuple(Move(*key, slots) for key, slots in kept.items() if slots)
+    return _Moves(Move(*key, slots) for key, slots in kept.items() if slots)
 
 
 @lru_cache(CACHED_MOVES)
@@ -123,7 +163,7 @@ def parse_record(text: str) -> Record:
     shards, moves, epoch, keepers, ballot = _parts(text, ";", 5)
     return Record(
         dict(map(_parse_entry, filter(None, shards.split(",")))),
-        _latest(map(_parse_move, filter(None, moves.split(",")))),
+        _parse_moves(moves),
         parse_number(epoch),
         parse_voter_list(keepers),
         parse_term(ballot),
@@ -142,6 +182,11 @@ def _parse_entry(text: str) -> tuple[str, ShardEntry]:
     return parse_id(shard), ShardEntry(
         parse_term(term), position, parse_ids(members) if members else frozenset()
     )
+
+
+@lru_cache(CACHED_COPIES)
+def _parse_moves(text: str) -> tuple[Move, ...]:
+    return _latest(map(_parse_move, filter(None, text.split(","))))
 
 
 @lru_cache(CACHED_MOVES)

@@ -24,7 +24,7 @@ from shoal.cluster.slot_sets import (
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.record import Record
+from shoal.cluster.state.record import Record, Watermark
 from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.upkeep import Status
@@ -92,6 +92,7 @@ class Node:
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
     - `record` is its last report of the cluster record. `knows_record` is set if its version has one.
+    - `watermark` is its last report for the compaction of that record.
     """
 
     id: str
@@ -166,6 +167,7 @@ class Node:
     voter_status: VoterStatus | None = None
     spec: Spec | None = None
     record: Record | None = None
+    watermark: Watermark | None = None
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"

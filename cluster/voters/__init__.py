@@ -1,1 +1,1 @@
-"""Who votes (agreement.py, then selection.py), and the record that those nodes keep (keepers.py)."""
+"""Who votes (agreement.py, then selection.py), and the record that they keep (keepers.py, compaction.py)."""

@@ -80,7 +80,7 @@ def agree(context: Context, news: Record) -> bool:
 def _ask(context: Context, ids: Group, news: Record) -> None:
     view = context.view
     for node_id in sorted(ids & view.nodes.keys()):
-        if _listens(view, node := view.nodes[node_id]) and not _has(context, news, node):
+        if listens(view, node := view.nodes[node_id]) and not _has(context, news, node):
             told = exchange.last_told(node, MODULE_ID)
             told = told if isinstance(told, Record) and told.includes(news) else None
             exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=REPEAT_MS, news=told)
@@ -174,15 +174,15 @@ def _digest(record: Record) -> str:
 def spread(context: Context) -> None:
     """Runs in each tick. Most nodes have a change from elsewhere by now, so a digest comes first."""
     view, count, digest = context.view, 0, ""
-    for node in filter(partial(_listens, view), view.others()) if view.spec is not None else ():
+    for node in filter(partial(listens, view), view.others()) if view.spec is not None else ():
         told = exchange.last_told(node, MODULE_ID)
         if told is None or (count < EXCHANGES_PER_TICK and node.is_working and node.record != view.record):
             digest = digest or _digest(view.record)
             count += exchange.tell(context, node, MODULE_ID, digest, QUESTION, every_ms=REPEAT_MS, news=told)
 
 
-def _listens(view: ClusterView, node: Node) -> bool:
-    """A node that opens no link to us does not know us, and would refuse a large packet."""
+def listens(view: ClusterView, node: Node) -> bool:
+    """Whether a node accepts our packets about the record. One that opens no link to us does not know us."""
     return node.knows_record and node.connected and node.inbound_link in view.links
 
 
@@ -196,7 +196,8 @@ def follow_voters(context: Context) -> None:
         return
     ballot, keepers = view.record.ballot, view.record.keepers
     has_ended = keepers.ballot == ballot and len(keepers.groups) == 1 and keepers.step > 0
-    if not (change.is_forced or _is_in_charge(view) or (ballot == change.own_ballot and not has_ended)):
+    has_own_change = ballot == change.own_ballot and not has_ended
+    if not (change.is_forced or has_own_change or coordinator(view).is_myself):
         return
     if has_ended or (ballot.node in view.nodes and view.nodes[ballot.node].fail):
         change.next_ballot_ms = 0  # there is no rival to wait for, and the next failover may be near
@@ -213,11 +214,12 @@ def follow_voters(context: Context) -> None:
         change.is_forced &= bool(why_no_majority(view))
 
 
-def _is_in_charge(view: ClusterView) -> bool:
+def coordinator(view: ClusterView) -> Node:
+    """The node that changes the keepers and compacts the record. Nodes may disagree about it."""
     nodes = (
         node for node in view.nodes.values() if node.is_myself or (node.knows_record and node.is_working)
     )
-    return min(nodes, key=lambda node: (not node.owns_slots, node.id)).is_myself
+    return min(nodes, key=lambda node: (not node.owns_slots, node.id))
 
 
 def _wanted(view: ClusterView) -> Group:

@@ -116,6 +116,8 @@ class Options:
     """Those that the operator chooses from."""
     spares: int = 0
     is_impatient: bool = False
+    compacts_eagerly: bool = False
+    """Whether the cluster record is compacted in each epoch. Few runs have enough migrations otherwise."""
     counts_copies: bool = True
     """A planted bug may turn that off, to test a checker that would otherwise come too late."""
     changes_per_burst: float = 0.25
@@ -192,6 +194,7 @@ def _add_extras(options: Options, features: Collection[str], rng: Random) -> Opt
         operations=operations,
         directives=directives,
         is_impatient="impatient" in features,
+        compacts_eagerly="migrations" in features and rng.random() < 0.5,
     )
 
 

@@ -15,6 +15,7 @@ from shoal.cluster.effects import Effect, PersistConfig, ResetDataset, Send
 from shoal.cluster.events import Event, Reset
 from shoal.cluster.failover import cluster_state
 from shoal.cluster.state.markers import Marker
+from shoal.cluster.voters import compaction
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.replication import primary_link
@@ -33,6 +34,7 @@ from tests.sim.checkers.jobs import JobsSurvive
 from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
+from tests.sim.checkers.record_floor import FloorSparesOpenHandoffs
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
@@ -115,7 +117,7 @@ class World(Cluster):
         if options.durable_replicas and options.counts_copies:
             self._checkers.append(ConfirmedWritesKeepTheirCopies(self))
         if options.layout:
-            self._checkers.append(ReplacementsComeFirst(self))
+            self._checkers += [ReplacementsComeFirst(self), FloorSparesOpenHandoffs(self)]
         self.shared = None
         if "cluster_shared_state" in options.directives:
             self.shared = SharedNames(self, Random(f"{seed} shared"))
@@ -216,6 +218,8 @@ class World(Cluster):
         with ExitStack() as patches:
             for owner, name, value in (*shortcuts(self.options.tick_ms), *self._observers()):
                 patches.enter_context(patch.object(owner, name, value))
+            if self.options.compacts_eagerly:
+                patches.enter_context(patch.object(compaction, "MAX_MOVES", 0))
             with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet
                 for node in self.nodes:
                     node.start()

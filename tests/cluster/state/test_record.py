@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import reduce
+from itertools import product
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
+from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, parse_record
+from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, Watermark, floor_at, parse_record
 from shoal.cluster.state.spec import Notice, Spec
 from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.voter_list import FIRST_LIST, VoterList
@@ -26,6 +29,7 @@ ids, numbers = st.sampled_from([A, B]), st.integers(1, 2)  # few values, so that
 terms = st.builds(Term, numbers, ids)
 entries = st.builds(ShardEntry, terms, st.tuples(st.just(TERM), numbers), st.frozensets(ids))
 moves = st.builds(Move, numbers, numbers, st.sampled_from(["", A]), st.integers(1, 15))
+moves |= st.builds(floor_at, numbers)
 additions = st.builds(
     Record, st.dictionaries(ids, entries), st.tuples(moves), numbers, st.sampled_from(KEEPERS), terms
 )
@@ -46,6 +50,26 @@ def test_each_slot_keeps_its_greatest_move(added):
     for bit in (1, 2, 4, 8):
         greatest = sorted(move[:3] for move in added if move.slots & bit)[-1:]
         assert [move[:3] for move in record.moves if move.slots & bit] == greatest
+
+
+@given(st.lists(moves), st.integers(1, 3), st.integers(1, 15))
+def test_a_floor_allows_no_stale_claim_and_changes_nothing_for_later_handoffs(added, floor_epoch, slots):
+    record = reduce(Record.merge, (Record(moves=(move,)) for move in added), NO_RECORD)
+    compacted = record.merge(Record(moves=(floor_at(floor_epoch),)))
+    assert all(move.epoch >= floor_epoch for move in compacted.moves)
+    assert compacted.includes(record), "an agreement that is under way must still complete"
+    for epoch, config_epoch, peer_shard, ignored in product(range(4), range(3), ("", A, B), ("", A)):
+        claim = Handoff(A, Stage.ACCEPTED, slots, B, peer_shard, epoch), config_epoch, ignored
+        if epoch >= floor_epoch:
+            assert is_fenced(compacted, *claim) == is_fenced(record, *claim)
+        elif is_fenced(record, *claim) or not ignored:
+            assert is_fenced(compacted, *claim)
+
+
+@pytest.mark.parametrize("payload", [b"", b"7", b"-7 digest", b"\xff digest"])
+def test_a_damaged_watermark_is_invalid(payload):
+    with pytest.raises(ValueError):
+        Watermark.decode(payload)
 
 
 def test_a_forgotten_member_stays_out_until_a_later_marker_names_it():

@@ -8,6 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from shoal.cluster.slots import key_slot
+from shoal.cluster.state.record import Record, parse_record
+from shoal.cluster.voters.compaction import MAX_MOVES
 from tests.processes.cluster.test_upkeep import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
 from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
@@ -118,3 +120,31 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
             upgrade(primary)
         with connect(nodes) as client:
             assert client.mget_nonatomic(list(values)) == list(values.values())
+
+
+def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(tmp_path):
+    def record_of(node: Node) -> Record:
+        words = (node.directory / "nodes.conf").read_text().split()
+        return parse_record(words[words.index("clusterRecord") + 1])
+
+    def switch(node: Node, command: tuple[str, ...]) -> None:
+        restart(node, command)
+        wait_until(lambda: is_formed(nodes) and primaries_keep_the_record(nodes), "the node is back")
+
+    released = unpack_server("81a858dc", tmp_path)
+    with running_fleet(tmp_path, 3, 0) as nodes:
+        wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
+        source, target = (owner_of(slot, nodes, nodes[0]) for slot in (0, 8000))
+        switch(target, released)
+        for slot in range(MAX_MOVES + 1):
+            migrate_slots(nodes, slot, slot, target)
+        assert len(record_of(target).moves) > MAX_MOVES
+
+        switch(target, SHOAL)
+        wait_until(lambda: all(record_of(node).floor_epoch for node in nodes), "the record is compacted")
+
+        switch(target, released)
+        migrate_slots(nodes, 0, 0, source)
+        migrate_slots(nodes, 0, 0, target)
+        wait_until(lambda: record_of(target) == record_of(source), "the copies are equal")
+        assert record_of(target).floor_epoch

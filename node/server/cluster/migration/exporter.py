@@ -193,7 +193,8 @@ class Exporter(Transfer):
         while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
-        epoch = view.current_epoch if self._is_shoal else view.myself.config_epoch
+        oldest_epoch = max(view.myself.config_epoch, view.record.floor_epoch)
+        epoch = view.current_epoch if self._is_shoal else oldest_epoch
         for database in self._databases[1:]:
             self._undo_pops(database)
         self._enter(State.PAUSED)
