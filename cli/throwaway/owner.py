@@ -25,6 +25,7 @@ from shoal.cli.throwaway.actions import Actions
 from shoal.cli.throwaway.door import answer_one, encode, open_door
 from shoal.cli.throwaway.kinds import Request, Throwaway
 from shoal.cli.throwaway.runner import exit_once
+from shoal.support.processes import identify
 
 
 def _own(request: Request, runner: BinaryIO) -> list[str]:
@@ -38,7 +39,7 @@ def _own(request: Request, runner: BinaryIO) -> list[str]:
         actions, door = Actions(server), cleanup.enter_context(open_door(folder))
         _reply(result=server.variables())
         if line := runner.readline():
-            command = process_tree.identify(int(line))
+            command = identify(int(line))
             while runner.fileno() not in select.select([runner.fileno(), door.fileno()], [], [])[0]:
                 answer_one(door, actions.perform)
             door.close()

@@ -16,7 +16,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import VARIABLE
 from shoal.cli.throwaway import process_tree
 from shoal.cli.throwaway.door import encode, result_of
-from shoal.support.processes import ProcessIdentity
+from shoal.support.processes import ProcessIdentity, identify
 
 _CANNOT_RUN, _NOT_FOUND, _SIGNALED = 126, 127, 128
 """The statuses that shells use."""
@@ -83,7 +83,7 @@ def _run(
     while (status := child.poll()) is None:
         number, was_typed = _next_signal(awaited)
         if number != signal.SIGCHLD:
-            signaled.update(family := process_tree.family_of(process_tree.identify(child.pid)))
+            signaled.update(family := process_tree.family_of(identify(child.pid)))
             if not was_typed:  # many programs take a second Ctrl-C as an order to skip their cleanup
                 process_tree.send(family, number)
     process_tree.end(signaled)
