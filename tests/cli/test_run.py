@@ -11,8 +11,7 @@ import sys
 import pytest
 
 import shoal
-from shoal.cli.throwaway.process_tree import _parents
-from shoal.support.processes import identify
+from shoal.support.processes import identify, parent_pids
 from tests.cli.runs import ONLY_INSIDE_A_RUN, Place
 from tests.patience import DEADLINE_SECONDS, attempts
 
@@ -78,7 +77,7 @@ def test_a_signal_leaves_nothing_behind(place, name):
 def test_the_death_of_the_owner_fails_the_run_and_leaves_nothing_behind(place):
     with place.start(*RUN, "sh", "-c", f"{PRINT_NODE}; cat") as run:
         node = identify(int(run.stdout.readline()))
-        os.kill(_parents()[node.pid], signal.SIGKILL)
+        os.kill(parent_pids()[node.pid], signal.SIGKILL)
         assert any(not node.is_alive() for _ in attempts())
         assert "has died" in run.communicate(timeout=DEADLINE_SECONDS)[1]
     assert run.returncode == 1 and not place.leftovers
