@@ -35,12 +35,11 @@ def main() -> int:
             {name: start_once(PROGRAMS[name].command, MODES[mode]) for name in options.servers}
             for _ in range(options.rounds)
         ]
-        elapsed, cpu = (
-            {name: median(figures[name][index] for figures in rounds) for name in options.servers}
-            for index in (0, 1)
-        )
+        elapsed = {name: median(figures[name][0] for figures in rounds) for name in options.servers}
+        # The work is the same in each round, and other load only adds to its CPU time.
+        cpu = {name: min(figures[name][1] for figures in rounds) for name in options.servers}
         table.add_absolute(mode, elapsed, at_most=TARGET_SECONDS)
-        table.add(f"{mode}, CPU time", cpu)
+        table.add(f"{mode}, least CPU time", cpu)
     return exit_status(table)
 
 
