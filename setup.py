@@ -24,8 +24,10 @@ import sys
 import sysconfig
 import tomllib
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import suppress
 from functools import cache
 from hashlib import sha256
+from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -79,6 +81,7 @@ COLD_MODULES = """
 PRELUDE = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
 CIMPORT = re.compile(r"(?:from +\S+ +)?cimport +(?:\([^)]*\)|.*)")
 INCLUDE = re.compile(r'^include "(.+)"', re.MULTILINE)
+ERASE_LINE = "\r\x1b[K"  # removes pip's spinner
 WARNING = """
 WARNING: Shoal's compiled modules could not be built: {reason}
 Shoal will run in pure Python, which has the same features but is slower and needs more memory.
@@ -91,6 +94,34 @@ HEADERS = [Path(NODE, name) for name in build_record.sources(NODE) if name.endsw
 
 def is_set(variable: str) -> bool:
     return os.environ.get(variable, "") not in ("", "0")
+
+
+class Progress:
+    """Reports how many modules have finished one step of the build. Threads may share it."""
+
+    def __init__(self, step: str, total: int) -> None:
+        self.step = step
+        self.total = total
+        self.finished = count(1)
+
+    def advance(self) -> None:
+        finished = next(self.finished)
+        if finished % 10 == 0 or finished in (1, self.total):
+            report(f"  Shoal: {self.step}: {finished} of {self.total} modules")
+
+
+def report(line: str) -> None:
+    """Print a line, also on the user's terminal, because pip hides a build's output.
+
+    Without a terminal, the hidden output still makes pip log "still running" once a minute.
+    """
+    print(line, flush=True)
+    if sys.stdout.isatty() or os.name != "posix" or os.environ.get("TERM", "dumb") == "dumb":
+        return
+    with suppress(OSError), open("/dev/tty", "w") as terminal:
+        is_in_foreground = os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
+        if is_in_foreground:
+            print(ERASE_LINE + line, file=terminal)
 
 
 class CopyCurrentSources(build_py):
@@ -131,7 +162,9 @@ class BuildAllOrNone(build_ext):
         self.c_files = {ext.name: CACHE / f"{ext.name}.{fingerprint(ext)}.c" for ext in self.extensions}
         if missing := {name: path for name, path in self.c_files.items() if self.force or not path.exists()}:
             translate(missing, self.parallel)
-        if self.force or not all(self.cached_module(name).exists() for name in self.c_files):
+        uncached = [name for name in self.c_files if self.force or not self.cached_module(name).exists()]
+        self.progress = Progress("step 2 of 2, compiling", len(uncached))
+        if uncached:
             self.preludes = {effort: Path(self.build_temp, f"{effort}.h") for effort in GCC_EFFORTS}
             # Other compilers refuse GCC's flags.
             self.is_gcc = all(map(self.precompile_prelude, GCC_EFFORTS))
@@ -179,6 +212,7 @@ class BuildAllOrNone(build_ext):
         extension.extra_compile_args = [*flags, f"-include{self.preludes[effort]}"] if self.is_gcc else flags
         super().build_extension(extension)
         store(module, cached)
+        self.progress.advance()
 
 
 def effort_for(module: str) -> str:
@@ -239,6 +273,7 @@ def translate(targets: dict[str, Path], processes: int) -> None:
     sources = module_sources(f"{root}/shoal/node")
     # At the usual threshold, Cython spends two fifths of its time in the garbage collector.
     pool = ProcessPoolExecutor(processes, initializer=gc.set_threshold, initargs=(1_000_000, 2))
+    progress = Progress("step 1 of 2, generating C", len(targets))
     with TemporaryDirectory() as folder, pool:
         jobs = {
             name: pool.submit(cythonize, Extension(name, sources[name]), build_dir=folder, **options)
@@ -248,6 +283,7 @@ def translate(targets: dict[str, Path], processes: int) -> None:
             if not job.exception():
                 (result,) = job.result()
                 store(result.sources[0], targets[name])
+            progress.advance()
     if errors := [str(job.exception()) for job in jobs.values() if job.exception()]:
         raise CompileError(f"Cython reported errors: {', '.join(errors)}")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -142,6 +143,15 @@ def test_a_wheel_is_compiled_although_a_source_was_deleted_since_the_last_build(
     (built / NATIVE / "second.pyx").unlink()
     shutil.rmtree(built / "dist")
     assert outcome(install(build(built, "wheel"))) == "42"
+
+
+def test_the_terminal_shows_progress_although_the_installer_hides_the_output(project: Path) -> None:
+    hidden_build = f"{shlex.join([sys.executable, *IN_PLACE])} >/dev/null 2>&1"
+    in_terminal = ("-c", "import pty, sys; pty.spawn(['sh', '-c', sys.argv[1]])", hidden_build)
+    shown = python(project, *in_terminal, TERM="xterm")
+    assert "generating C: 1 of 4 modules" in shown
+    assert "compiling: 4 of 4 modules" in shown
+    assert python(project, *in_terminal, TERM="xterm") == ""  # all are cached
 
 
 def test_a_pure_wheel_suits_every_platform(project: Path) -> None:
