@@ -60,6 +60,18 @@ def send(link: socket.socket, data: bytes) -> None:
         return
 
 
+def replies_to(node: Node, data: bytes) -> bytes:
+    """Send the data on a new link, and return all that the node sends until it closes that link."""
+    with linked(node) as link:
+        send(link, data)
+        stop_sending(link)
+        return read_to_end(link)
+
+
+def type_of(packet: bytes | bytearray) -> int:
+    return unpack_from(">H", packet, TYPE_AT)[0]
+
+
 @pytest.mark.parametrize(
     "packet",
     [
@@ -97,7 +109,7 @@ def test_recorded_packets_with_bytes_changed_are_dropped_or_understood(node, rec
             changed = bytearray(packet)
             for _ in range(rng.randrange(1, 6)):
                 changed[rng.randrange(8, len(changed))] = rng.randrange(256)
-            if unpack_from(">H", changed, TYPE_AT)[0] == MessageType.MEET:
+            if type_of(changed) == MessageType.MEET:
                 pack_into(">H", changed, TYPE_AT, MessageType.PING)  # MEET would start a handshake
             with linked(node) as link:  # one for each, because some changes end the link
                 send(link, bytes(changed))
@@ -105,11 +117,17 @@ def test_recorded_packets_with_bytes_changed_are_dropped_or_understood(node, rec
                 read_to_end(link)
 
 
-def test_a_packet_cut_short_is_forgotten_with_its_link(node):
-    packet = next(PacketReader().feed(RECORDED[0].read_bytes()))
-    for size in (1, 3, 4, 8, 15, 16, 100, HEADER_BYTES, len(packet) - 1):
-        with linked(node) as link:
-            send(link, packet[:size])
+@pytest.mark.parametrize("size", [1, 3, 4, 8, 15, 16, 100, HEADER_BYTES, -1])
+def test_a_packet_cut_short_is_forgotten_with_its_link(node, size):
+    packets = PacketReader().feed(RECORDED[0].read_bytes())
+    ping = next(each for each in packets if type_of(each) == MessageType.PING and len(each) > HEADER_BYTES)
+    received = int(node.cluster_info()["cluster_stats_messages_received"])
+    assert replies_to(node, ping[:size]) == b""
+    assert replies_to(node, ping[size:]) == b""
+    with linked(node) as link:
+        send(link, ping)
+        assert type_of(link.recv(HEADER_BYTES)) == MessageType.PONG
+    assert int(node.cluster_info()["cluster_stats_messages_received"]) == received + 1
 
 
 def test_a_declared_packet_length_allocates_no_memory(node):

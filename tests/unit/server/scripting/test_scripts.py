@@ -147,8 +147,10 @@ def test_a_client_that_left_does_not_end_its_script(world: World, client: Client
     spin(world, client, "for i = 1, 3000000 do end redis.call('set', 'k', 'v')")
     world.server.disconnect(client.session)
     other = world.client()
-    while other("GET", "k") != "v":
+    assert other("GET", "k").startswith("BUSY")
+    while str(other("GET", "k")).startswith("BUSY"):
         world.pass_time(1)
+    assert other("GET", "k") == "v"
 
 
 def test_an_error_inside_a_script_is_one_error_and_a_failed_call_of_both(client: Client) -> None:
