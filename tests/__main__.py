@@ -1,10 +1,13 @@
 """Runs the checks and the tests.
 
-    python -m tests              style, types, import contracts and the quick tests
+    python -m tests              the quick tests
+    python -m tests lint         style, types and import contracts
     python -m tests rest         all other tests, more simulations, and passes in other modes
-    python -m tests long         both of the above
-    python -m tests -k routing   style, types, import contracts, and pytest with these arguments
+    python -m tests long         all of the above
+    python -m tests -k routing   pytest with these arguments
     python -m tests only pure    the stages with these names
+
+The quick tests need the extra `quick`, and the others `dev`: pip install -e '.[dev]' -c constraints.txt
 
 tests/selection.py says which tests are quick. With your own arguments, pytest uses one process unless you
 add `-n`.
@@ -32,10 +35,11 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 from pathlib import Path
 
 from shoal.node import implementation
-from tests import selection
+from tests import checkout, selection
 
 ROOT = Path(__file__).resolve().parent.parent
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
@@ -43,8 +47,9 @@ BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
 SEEDS, MORE_SEEDS, NEW_SEEDS = 6, 144, 50
 """For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
 PLAIN_SEEDS = 60
-BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
-"""By default xdist ends with the files that have the fewest tests, which may be slow."""
+BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder", "--max-worker-restart=0")
+"""By default xdist ends with the files that have the fewest tests, which may be slow.
+It would also retry a test that has ended its worker."""
 WAITING = tuple(
     f"tests/{name}" for name in ("cli", "clients", "embedded", "observing", "processes", "torture")
 )
@@ -114,7 +119,8 @@ STATIC_CHECKS = {
     "ruff": Stage(("-m", "ruff", "check", ".")),
     "format": Stage(("-m", "ruff", "format", "--check", ".")),
     "mypy": Stage(("-m", "mypy"), in_background=True),
-    "imports": Stage(("-c", LINT_IMPORTS), in_background=True),
+    "imports": Stage(("-c", LINT_IMPORTS)),
+    "cython-lint": Stage(("-m", "tests.lint_cython")),
 }
 
 
@@ -132,8 +138,7 @@ def runs_pure() -> bool:
 
 def quick_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
-    return STATIC_CHECKS | {
-        "cython-lint": Stage(("-m", "tests.lint_cython"), in_background=True),
+    return {
         "simulator": _simulator(0, SEEDS),
         "pytest": Stage((*pytest, "-n", "3", *BY_FILE, "--durations=10", "-m", selection.QUICK)),
     }
@@ -190,10 +195,12 @@ def chosen_stages(arguments: list[str], seed: str) -> Stages:
     match arguments:
         case [] | ["quick"]:
             return quick_stages(pytest)
+        case ["lint"]:
+            return STATIC_CHECKS
         case ["rest"]:
             return remaining_stages(pytest)
         case ["long"]:
-            return quick_stages(pytest) | remaining_stages(pytest)
+            return STATIC_CHECKS | quick_stages(pytest) | remaining_stages(pytest)
         case ["only", *names]:
             stages = chosen_stages(["long"], seed)
             if not names or not stages.keys() >= set(names):
@@ -201,7 +208,7 @@ def chosen_stages(arguments: list[str], seed: str) -> Stages:
             return {name: stages[name] for name in names}
         case ["quick", *more]:
             arguments = ["-m", selection.QUICK, *more]
-    return STATIC_CHECKS | {"pytest": Stage((*pytest, *arguments))}
+    return {"pytest": Stage((*pytest, *arguments))}
 
 
 def chosen_seed(arguments: list[str]) -> str:
@@ -217,6 +224,10 @@ def main(arguments: list[str]) -> int:
         return 0
     seed = chosen_seed(arguments)
     stages = chosen_stages(arguments, seed)
+    if not checkout.has_links():
+        raise SystemExit(checkout.LACKS_LINKS)
+    if stages.keys() & STATIC_CHECKS.keys() and not find_spec("ruff"):
+        raise SystemExit("The linters are not installed. Run: pip install -e '.[dev]' -c constraints.txt")
     print(f"== SHOAL_TEST_SEED={seed}", flush=True)
     os.environ |= {"PYTHONHASHSEED": seed, "SHOAL_REQUIRE_COMPILED": "1"}
     if runs_pure():

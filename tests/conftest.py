@@ -18,8 +18,10 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from shoal.node import implementation
-from tests import peers, selection
+from tests import checkout, optional, peers, selection
 from tests.processes.launcher import forking, spawn_forked
+
+pytest_plugins = ["tests.timeouts"]
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
 settings.register_profile(
@@ -84,6 +86,8 @@ def _freeze_earlier_objects() -> None:
 
 @pytest.hookimpl(tryfirst=True)  # before hypothesis reads its seed
 def pytest_configure(config: pytest.Config) -> None:
+    if not checkout.has_links():
+        raise pytest.UsageError(checkout.LACKS_LINKS)
     names_tests = any(config.getoption(name, None) for name in ("file_or_dir", "keyword", "markexpr", "lf"))
     if not names_tests:
         config.option.markexpr = selection.QUICK
@@ -92,8 +96,18 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"SHOAL_REQUIRE_COMPILED is set, but {implementation.FALLBACK_REASON}")
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep the quick run from importing files without quick tests. None leaves the decision to pytest."""
+    if config.option.markexpr != selection.QUICK or not collection_path.match("test_*.py"):
+        return None
+    return None if selection.may_have_quick_tests(collection_path) else True
+
+
 def pytest_itemcollected(item: pytest.Item) -> None:
     peers.skip_without_programs(item)
+    optional.skip_without_packages(item)
+    if item.config.option.hypothesis_profile in ("million", "soak"):
+        item.add_marker(pytest.mark.timeout(0))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

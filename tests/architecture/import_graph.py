@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import grimp
-
 from tests.architecture.cython_source import imports
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files
+from tests.optional import import_or_skip
+
+grimp = import_or_skip("grimp")
 
 
 def module_name(path: Path) -> str:

@@ -6,20 +6,20 @@ import re
 import tomllib
 from collections import defaultdict
 from copy import deepcopy
+from typing import TYPE_CHECKING
 
 import pytest
-from grimp import ImportGraph
-from importlinter.configuration import configure
-from importlinter.contracts.forbidden import ForbiddenContract
-from importlinter.contracts.layers import LayersContract
-from importlinter.contracts.protected import ProtectedContract
 
 from shoal.node import build_record
 from tests.architecture.cython_source import definitions, global_names, imports
 from tests.architecture.import_graph import import_graph
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files
+from tests.optional import needs_packages
 
-CONTRACT_TYPES = {"forbidden": ForbiddenContract, "layers": LayersContract, "protected": ProtectedContract}
+if TYPE_CHECKING:
+    from grimp import ImportGraph
+
+pytestmark = needs_packages("importlinter")
 EXAMPLE = '''
 from a.b cimport (
     c as d,  # import nothing
@@ -50,10 +50,16 @@ def graph() -> ImportGraph:
 
 
 def broken_contracts(graph: ImportGraph) -> list[str]:
+    from importlinter.configuration import configure
+    from importlinter.contracts.forbidden import ForbiddenContract
+    from importlinter.contracts.layers import LayersContract
+    from importlinter.contracts.protected import ProtectedContract
+
+    types = {"forbidden": ForbiddenContract, "layers": LayersContract, "protected": ProtectedContract}
     configure()
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
     session = {**settings, "include_external_packages": "True"}
-    contracts = [CONTRACT_TYPES[one["type"]](one["name"], session, one) for one in settings["contracts"]]
+    contracts = [types[one["type"]](one["name"], session, one) for one in settings["contracts"]]
     return [
         contract.name for contract in contracts if not contract.check(deepcopy(graph), verbose=False).kept
     ]

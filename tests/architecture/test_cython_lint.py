@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from importlib.util import find_spec
-
 import pytest
 
-from tests.optional import require
+from tests.optional import needs_packages
+
+pytestmark = needs_packages("cython_lint")
 
 
 @pytest.mark.parametrize("suffix", ["pyx", "pxi"])
@@ -14,7 +14,6 @@ from tests.optional import require
     ("code", "finding"), [("x = 1\n", ""), ("import os\n", "unused"), (f"x = {'1' * 110}\n", "too long")]
 )
 def test_the_code_and_its_layout_are_checked(tmp_path, capsys, suffix, code, finding):
-    require("the extra lint", find_spec("cython_lint"))
     from tests.lint_cython import is_clean
 
     (tmp_path / f"a.{suffix}").write_text(code)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-import grimp
-
 from tests.architecture.import_graph import import_graph
+from tests.optional import import_or_skip, needs_packages
+
+grimp = import_or_skip("grimp")
+pytestmark = needs_packages("grimp")
 
 KNOWN_CYCLES = {
     # A server creates its sessions, and command handlers reach the server through them.

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shlex
 
-import kubernetes_validate
 import pytest
 import yaml
 
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 from shoal.node.server.config.command_line import parse_command_line
 from tests.architecture.test_deployment import config_from
+from tests.optional import import_or_skip, needs_packages
 from tests.processes.pods import MANIFESTS, SELF_MANAGING, container_of, overlay_resources, resources
+
+kubernetes_validate = import_or_skip("kubernetes_validate")
+pytestmark = needs_packages("kubernetes_validate")
 
 RESOURCES = resources()
 NODES = RESOURCES["StatefulSet", "shoal"]

@@ -125,7 +125,28 @@ def names(*lists: Iterable[str]) -> set[str]:
 def test_the_check_of_a_wheel_uses_every_dependency() -> None:
     assert names(*check_wheel.CHECKS.values()) == names(REQUIRED)
     assert names(*check_wheel.CHECKS_OF_EXTRAS.values()) == names(*map(EXTRAS.get, installed.EXTRAS))
-    assert EXTRAS.keys() - installed.EXTRAS == {"compression", "phonetic", "test", "lint", "dev", "all"}
+    assert EXTRAS.keys() - installed.EXTRAS == {
+        "compression",
+        "phonetic",
+        "quick",
+        "test",
+        "lint",
+        "dev",
+        "all",
+    }
+
+
+def test_every_dependency_is_locked_within_its_bounds() -> None:
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pins = [Requirement(line) for line in lines if not line.startswith("#")]
+    for declared in map(Requirement, chain(REQUIRED, *EXTRAS.values())):
+        if declared.name != "shoal" and applies_here(declared):
+            (pin,) = (each for each in pins if each.name == declared.name.lower() and applies_here(each))
+            assert str(pin.specifier).removeprefix("==") in declared.specifier
+
+
+def applies_here(requirement: Requirement) -> bool:
+    return requirement.marker is None or requirement.marker.evaluate()
 
 
 def test_every_dependency_has_a_lowest_version() -> None:

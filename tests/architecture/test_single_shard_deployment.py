@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shlex
 
-import kubernetes_validate
 import yaml
 
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.node.server.config.command_line import parse_command_line
 from tests.architecture.test_deployment import config_from
 from tests.architecture.test_kubernetes import plain_port_behind
+from tests.optional import import_or_skip, needs_packages
 from tests.processes.pods import SINGLE_SHARD, container_of, overlay_resources
+
+kubernetes_validate = import_or_skip("kubernetes_validate")
+pytestmark = needs_packages("kubernetes_validate")
 
 
 def assert_is_durable_single_shard(arguments: list[str]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import runpy
+import shutil
 import subprocess
 import sys
 from functools import cache
@@ -13,9 +15,29 @@ from tests import __main__ as runner
 from tests.optional import needs_program
 
 
-def test_the_long_run_is_the_quick_one_and_the_rest():
-    quick, rest, long = (runner.chosen_stages(arguments, "1") for arguments in ([], ["rest"], ["long"]))
-    assert long == quick | rest and not quick.keys() & rest.keys()
+def test_the_long_run_is_the_linters_the_quick_run_and_the_rest():
+    lint, quick, rest, long = (
+        runner.chosen_stages([name], "1") for name in ("lint", "quick", "rest", "long")
+    )
+    assert long == lint | quick | rest
+    assert len(long) == len(lint) + len(quick) + len(rest)
+    assert lint.keys() == {"ruff", "format", "mypy", "imports", "cython-lint"}
+
+
+@pytest.mark.processes
+def test_a_checkout_without_links_is_told_how_to_restore_them(tmp_path):
+    for folder in ("tests", "src/shoal", "cli", "cluster", "node"):
+        (tmp_path / folder).mkdir(parents=True)
+    for name in ("cli", "cluster", "node"):
+        (tmp_path / "src/shoal" / name).write_text(f"../../{name}")
+    for source in runner.ROOT.glob("tests/*.py"):
+        shutil.copy(source, tmp_path / "tests")
+    command = [sys.executable, "-m", "tests", "--version"]
+    refused = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert refused.returncode == 1
+    assert "symbolic links" in refused.stderr
+    subprocess.run(refused.stderr.splitlines()[-1], shell=True, cwd=tmp_path, check=True)
+    assert runpy.run_path(tmp_path / "tests/checkout.py")["has_links"]()
 
 
 @cache

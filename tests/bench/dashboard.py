@@ -6,13 +6,15 @@ import argparse
 import sys
 import time
 from statistics import median
-
-from selenium.webdriver import Chrome
+from typing import TYPE_CHECKING
 
 from shoal import Cluster
 from shoal.cluster.slots import key_slot
 from tests.observing.tools import PATIENT, chromium, dashboard, emulate, skewed_load
 from tests.processes.nodes import wait_until
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 LOAD_TARGET_MS = 300
 HOT_TARGET_MS = 5000

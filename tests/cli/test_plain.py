@@ -20,7 +20,7 @@ from tests.cli.local.test_local import ALONE
 from tests.cli.local.test_local_safety import LATER_FIELDS
 from tests.cli.local.test_local_safety import local as local
 from tests.cli.local.test_single_shard import USE_THE_SETTINGS, succeeds
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip
 from tests.ports import free_ports
 from tests.processes.nodes import running_node
 
@@ -38,7 +38,7 @@ def plain(port: int, db: int = 1) -> redis.Redis:
 
 def test_the_settings_that_up_prints_work_with_tls_a_password_and_durable_mode(local):
     for package in ("celery", "django_redis"):
-        python_client(package)
+        import_or_skip(package)
     options = ("--tls", "-a", "secret", "--durable", "--primaries", 2, "--replicas", 1, "--detach")
     lines = local.succeeds("up", *options, "--plain-port", 0).splitlines()
     labels = [line[:11].strip() for line in lines]

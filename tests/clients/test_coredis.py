@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 import trio
 
-from tests.clients.packages import python_client
 from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, failed_over, halfway
+from tests.optional import import_or_skip
 from tests.processes.nodes import HOST, Node
 
-coredis = python_client("coredis")
-exceptions = python_client("coredis.exceptions")
+coredis = import_or_skip("coredis")
+exceptions = import_or_skip("coredis.exceptions")
 pytestmark = [
     pytest.mark.processes,
     pytest.mark.trio,

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from tests.clients.packages import python_client
 from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, failed_over, halfway
+from tests.optional import import_or_skip
 from tests.processes.nodes import HOST, Node
 
-glide = python_client("glide")
+glide = import_or_skip("glide")
 pytestmark = pytest.mark.processes
 Use = Callable[[Any], Awaitable[None]]
 

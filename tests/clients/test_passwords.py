@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from tests.clients.javascript import passed_scenarios
-from tests.clients.packages import needs_javascript_client, python_client
+from tests.clients.packages import needs_javascript_client
+from tests.optional import import_or_skip
 from tests.processes.nodes import HOST, Node, running_node
 
 PASSWORD = "correct horse"
@@ -24,7 +25,7 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 
 
 def redis_py(port: int, password: str | None, protocol: int = 3) -> bytes:
-    redis = python_client("redis")
+    redis = import_or_skip("redis")
     once = redis.retry.Retry(redis.backoff.NoBackoff(), retries=0)
     with redis.Redis(HOST, port, password=password, retry=once, protocol=protocol) as client:
         client.set("key", "value")
@@ -36,7 +37,7 @@ def redis_py_with_resp2(port: int, password: str | None) -> bytes:
 
 
 def coredis(port: int, password: str | None) -> bytes:
-    package = python_client("coredis")
+    package = import_or_skip("coredis")
 
     async def use() -> bytes:
         async with package.Redis(host=HOST, port=port, password=password) as client:
@@ -47,7 +48,7 @@ def coredis(port: int, password: str | None) -> bytes:
 
 
 def glide(port: int, password: str | None) -> bytes:
-    package = python_client("glide")
+    package = import_or_skip("glide")
 
     async def use() -> bytes:
         credentials = package.ServerCredentials(password) if password else None

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip
 from tests.processes.nodes import HOST, Node, wait_until
 
-redis = python_client("redis")
+redis = import_or_skip("redis")
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 

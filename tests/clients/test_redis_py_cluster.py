@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from shoal.cluster.slots import key_slot
-from tests.clients.packages import python_client
 from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, failed_over, halfway, owner
+from tests.optional import import_or_skip
 from tests.processes.nodes import HOST, Node
 
-redis = python_client("redis")
+redis = import_or_skip("redis")
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
 

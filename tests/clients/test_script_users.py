@@ -10,12 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.clients.packages import python_client
-from tests.optional import require
+from tests.optional import import_or_skip, require
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import HOST, Node
 
-redis = python_client("redis")
+redis = import_or_skip("redis")
 pytestmark = pytest.mark.processes
 
 RELEASE = """

@@ -13,8 +13,9 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from tests.clients.javascript import passed_scenarios
-from tests.clients.packages import needs_javascript_client, python_client
+from tests.clients.packages import needs_javascript_client
 from tests.clients.slots import EVERY_NODE_KEYS, move, owner, take_over
+from tests.optional import import_or_skip
 from tests.processes.nodes import (
     HOST,
     PATIENT_MS,
@@ -86,7 +87,7 @@ def changed_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[N
 
 
 def redis_py(seed: Node) -> None:
-    with python_client("redis").RedisCluster(HOST, seed.port, username="app", password="secret") as client:
+    with import_or_skip("redis").RedisCluster(HOST, seed.port, username="app", password="secret") as client:
         assert [client.fcall("echo_key", 1, key).decode() for key in EVERY_NODE_KEYS] == EVERY_NODE_KEYS
 
 
@@ -95,7 +96,7 @@ def ioredis(seed: Node) -> None:
 
 
 def glide(seed: Node) -> None:
-    package = python_client("glide")
+    package = import_or_skip("glide")
 
     async def use() -> None:
         configuration = package.GlideClusterClientConfiguration(
@@ -128,7 +129,7 @@ def test_a_client_logs_in_and_calls_the_function_on_every_shard(changed_cluster,
 
 
 def test_redis_py_may_send_each_change_to_all_nodes(changed_cluster):
-    redis = python_client("redis")
+    redis = import_or_skip("redis")
     with redis.RedisCluster(HOST, changed_cluster[0].port) as client:
         loaded = client.function_load(LIBRARY.replace("lib", "other").replace("echo", "other"))
         assert list(loaded.values()) == [b"other"] * 4

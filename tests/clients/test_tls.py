@@ -11,9 +11,9 @@ import pytest
 
 from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
 from tests.clients.javascript import passed_scenarios
-from tests.clients.packages import python_client
 from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, halfway
 from tests.clients.test_javascript import SCRIPTS
+from tests.optional import import_or_skip
 from tests.ports import HOST
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import Node, form_cluster
@@ -50,7 +50,7 @@ def module_cluster(tmp_path_factory: pytest.TempPathFactory, authority: Authorit
 
 
 def test_redis_py(primaries, authority, identity):
-    redis = python_client("redis")
+    redis = import_or_skip("redis")
     files = {"ssl_ca_certs": authority.ca, "ssl_certfile": identity[0], "ssl_keyfile": identity[1]}
     with redis.RedisCluster(
         HOST, primaries[0].port, username=USER, password=PASSWORD, ssl=True, **files
@@ -75,7 +75,7 @@ async def use(client: Any, primaries: list[Node]) -> None:
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.usefixtures("collected")
 async def test_coredis(primaries, authority, identity):
-    async with python_client("coredis").RedisCluster(
+    async with import_or_skip("coredis").RedisCluster(
         HOST,
         primaries[0].port,
         username=USER,
@@ -87,7 +87,7 @@ async def test_coredis(primaries, authority, identity):
 
 
 def test_glide(primaries, authority, identity):
-    glide = python_client("glide")
+    glide = import_or_skip("glide")
     ca, cert, key = (Path(path).read_bytes() for path in (authority.ca, *identity))
     tls = glide.TlsAdvancedConfiguration(root_pem_cacerts=ca, client_cert_pem=cert, client_key_pem=key)
     configuration = glide.GlideClusterClientConfiguration(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_SERVER, VALKEY9_SERVER, needs
 from tests.ports import HOST, free_port
@@ -45,7 +45,7 @@ def python(*arguments: str, folder: Path) -> str:
 
 
 def test_pytest_redis_starts_a_node(tmp_path_factory: pytest.TempPathFactory) -> None:
-    python_client("pytest_redis")
+    import_or_skip("pytest_redis")
     folder = tmp_path_factory.mktemp("r")  # the path of a Unix socket must be short
     (folder / "test_it.py").write_text(FIXTURE_USER)
     server = Path(sys.executable).with_name("shoal-server")
@@ -54,7 +54,7 @@ def test_pytest_redis_starts_a_node(tmp_path_factory: pytest.TempPathFactory) ->
 
 
 def test_the_cache_of_django(node: Node, tmp_path: Path) -> None:
-    python_client("django")
+    import_or_skip("django")
     printed = python("-c", DJANGO, node.address, folder=tmp_path)
     assert printed == "False 2 True {'user': {'name': 'Ada'}}\nTrue True None\n"
 

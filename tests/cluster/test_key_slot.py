@@ -4,9 +4,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip, needs_packages
 
-crc16 = python_client("crc16.crc16pure")
+crc16 = import_or_skip("crc16.crc16pure")
+pytestmark = needs_packages("crc16")
 WITHOUT_BRACES = st.binary().map(lambda text: text.translate(None, b"{}"))
 
 

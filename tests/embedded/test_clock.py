@@ -6,14 +6,16 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-import freezegun
 import pytest
 import redis
-import time_machine
 
 import shoal
 from tests.embedded.projects import run_python
+from tests.optional import import_or_skip
 from tests.patience import DEADLINE_SECONDS
+
+freezegun = import_or_skip("freezegun")
+time_machine = import_or_skip("time_machine")
 
 pytestmark = pytest.mark.processes
 

@@ -6,7 +6,6 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-import time_machine
 
 import shoal
 from shoal.cli.embedded.faults import everywhere
@@ -14,7 +13,10 @@ from shoal.cli.embedded.group import reset_between_tests
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.snapshots import all_commands
 from tests.embedded.projects import run_pytest, run_python
+from tests.optional import import_or_skip
 from tests.patience import DEADLINE_SECONDS
+
+time_machine = import_or_skip("time_machine")
 
 pytestmark = pytest.mark.processes
 

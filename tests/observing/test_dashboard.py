@@ -11,16 +11,20 @@ from itertools import product
 from urllib.parse import urlsplit
 
 import pytest
-from selenium.webdriver import ActionChains, Keys
 
 from shoal import Cluster
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import shoal
 from tests.observing.staged import Stage, serving
 from tests.observing.tools import CHROMEDRIVER, CHROMIUM, PATIENT, chromium, dashboard, emulate, skewed_load
+from tests.optional import import_or_skip
 from tests.peers import needs
 from tests.ports import HOST
 from tests.processes.nodes import wait_until
+
+webdriver = import_or_skip("selenium.webdriver")
+ActionChains = webdriver.ActionChains
+Keys = webdriver.Keys
 
 pytestmark = [pytest.mark.processes, needs(CHROMIUM, CHROMEDRIVER)]
 

@@ -11,12 +11,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
-from typing import Any
-
-from selenium import webdriver
+from typing import TYPE_CHECKING, Any
 
 from shoal import Cluster
 from tests.cli.conftest import shoal_command
+from tests.optional import import_or_skip
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 CHROMIUM, CHROMEDRIVER = (Path(shutil.which(name) or name) for name in ("chromium", "chromedriver"))
 PATIENT = {"cluster-node-timeout": 120_000}
@@ -45,7 +47,8 @@ def dashboard(*arguments: object) -> Iterator[str]:
         yield url[0]
 
 
-def chromium() -> webdriver.Chrome:
+def chromium() -> Chrome:
+    webdriver = import_or_skip("selenium.webdriver")
     options = webdriver.ChromeOptions()
     options.binary_location = str(CHROMIUM)
     options.arguments.extend([*_FLAGS.split(), "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
@@ -54,7 +57,7 @@ def chromium() -> webdriver.Chrome:
     return webdriver.Chrome(options, webdriver.ChromeService(str(CHROMEDRIVER)))
 
 
-def emulate(browser: webdriver.Chrome, width: int, scheme: str = "light") -> None:
+def emulate(browser: Chrome, width: int, scheme: str = "light") -> None:
     metrics = {"width": width, "height": 1000, "deviceScaleFactor": 1, "mobile": False}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
     feature = {"name": "prefers-color-scheme", "value": scheme}

@@ -13,7 +13,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.cli.topology.slot_plans import plan_cluster
 from tests.cli.conftest import SHOAL_SERVER, Nodes, eventually, shoal, shoal_process
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip
 from tests.ports import HOST, free_ports
 from tests.processes.metrics import get
 from tests.processes.nodes import ask, running_node
@@ -112,7 +112,7 @@ def test_two_nodes_are_warned_until_a_third_one_joins(nodes):
 @pytest.mark.processes
 def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
     for package in ("celery", "django_redis"):
-        python_client(package)
+        import_or_skip(package)
 
     place = ("--dir", tmp_path / "shard")
     try:

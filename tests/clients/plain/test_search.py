@@ -11,7 +11,7 @@ import redis
 from shoal import Cluster, Server
 from tests.cli.conftest import HOST, shoal
 from tests.cli.local.test_single_shard import succeeds
-from tests.clients.packages import python_client
+from tests.optional import import_or_skip
 
 pytestmark = pytest.mark.processes
 
@@ -37,7 +37,7 @@ def select(connection):
 
 def test_redis_om_finds_its_models_also_after_a_move(cluster, url):
     """The index is created as in the manual, because Migrator refuses such a URL without asking."""
-    om = python_client("redis_om")
+    om = import_or_skip("redis_om")
     with om.get_redis_connection(url=url) as connection:
 
         class Person(om.JsonModel, index=True):
@@ -57,7 +57,7 @@ def test_redis_om_finds_its_models_also_after_a_move(cluster, url):
 
 
 def test_redisvl_finds_the_nearest_vector_also_after_a_move(cluster, url):
-    indexes, queries = python_client("redisvl.index"), python_client("redisvl.query")
+    indexes, queries = import_or_skip("redisvl.index"), import_or_skip("redisvl.query")
     vector = {
         "name": "v",
         "type": "vector",
