@@ -1,5 +1,5 @@
-# Runs the long run on every supported Python, and the sanitizers on one.
-# Those that need real Redis or Valkey servers are left to .ci/run.
+# Runs the long run on and the linters on every supported Python, the sanitizers on one,
+# and the quick run on macOS. Tests that need real Redis or Valkey servers are left to .ci/run.
 name: Tests
 
 on:
@@ -26,15 +26,31 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install -e '.[all]'
+      - run: pip install -e '.[all]' -c constraints.txt
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
       - run: env -u CI python -m tests
+      - if: ${{ !cancelled() }}
+        run: python -m tests lint
       - if: ${{ !cancelled() }}
         run: env -u CI python -m tests rest
       - if: ${{ !cancelled() }}
         run: |
           pip wheel --no-deps --wheel-dir dist .
           python -m tests.installed dist/*.whl ${{ matrix.python == '3.11' && 'lowest' || 'newest' }}
+
+  # This job has not run yet. Until it passes, Shoal counts as untested on macOS.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: pip install -e '.[quick]' -c constraints.txt
+      - run: env -u CI python -m tests
 
   sanitizers:
     runs-on: ubuntu-24.04
@@ -46,5 +62,5 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: pip install -e '.[all]'
+      - run: pip install -e '.[all]' -c constraints.txt
       - run: env -u CI python -m tests.sanitize short
