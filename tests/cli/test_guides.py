@@ -1,4 +1,4 @@
-"""The terminal sessions of docs/guides/ and docs/operations/ work as printed, apart from their ports.
+"""The terminal sessions of the README, docs/guides/ and docs/operations/ work as printed, on other ports.
 
 That of compose.md needs containers, so compose_guide.py runs it.
 """
@@ -26,6 +26,17 @@ LEFT_OUT = re.compile(
     r"|torture|dashboard|--follow|sleep|HOTKEYS (START|RESET)"  # they run for long
     r"|dump\.rdb|appendonlydir"  # in a node's own folder
 )
+
+
+@pytest.mark.processes
+@pytest.mark.smoke
+def test_the_readme_shows_a_redirect_a_reshard_and_a_failover(tmp_path: Path) -> None:
+    """Runs the session on the first command's cluster. .ci/readme runs the two commands that install."""
+    page = (GUIDES.parents[1] / "README.md").read_text()
+    first_command, _, *session = (block for language, block in blocks(page) if language == "console")
+    start = first_command.rpartition("&&")[2].strip()
+    assert "shoal kill" in session[-1]
+    follow(f"```console\n$ {start} --detach\n{''.join(session)}```", tmp_path)
 
 
 @pytest.mark.processes
