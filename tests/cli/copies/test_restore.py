@@ -9,6 +9,7 @@ import pytest
 
 from shoal.cli.embedded import Cluster, Server
 from tests.cli.conftest import shoal
+from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import PATIENT_MS
 
 pytestmark = pytest.mark.processes
@@ -91,14 +92,15 @@ def test_one_snapshot_is_restored_and_its_other_databases_are_named(shared, tmp_
 
 @pytest.mark.smoke
 def test_search_indexes_are_imported_and_restored_and_others_of_their_name_are_kept(shared, tmp_path):
+    # The first FT.CREATE loads numpy. After redis-py's default timeout, a retry would find that index.
     def ask(command, node=1):
-        with shared.nodes[node].client(protocol=2) as client:
+        with shared.nodes[node].client(protocol=2, socket_timeout=DEADLINE_SECONDS) as client:
             return client.execute_command(*command.split())
 
     shared.reset()
     ask("FT.CREATE teas SCHEMA price NUMERIC origin TAG year NUMERIC")
     ask("FT.ALIASADD mine teas")
-    with Server() as source, source.client() as client:
+    with Server() as source, source.client(socket_timeout=DEADLINE_SECONDS) as client:
         client.execute_command("FT.CREATE", "teas", "SKIPINITIALSCAN", "SCHEMA", "kind", "TAG")
         client.execute_command("FT.ALIASADD", "drinks", "teas")
         for group in "ab":
