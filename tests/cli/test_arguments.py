@@ -67,6 +67,7 @@ def test_invalid_arguments_exit_with_status_two(argv: list[str]) -> None:
     assert ended.value.code == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -202,6 +203,7 @@ def test_ranges_may_contain_spaces() -> None:
     assert build_parser().parse_args(["reshard", SEED, "--ranges", "0 - 3, 7"]).ranges == [(0, 3), (7, 7)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["--help"], ["restore", "--help"], ["completion", "bash"]])
 def test_help_and_completion_import_no_command(arguments: list[str]) -> None:
     imports = shoal_process(*arguments, env={"PYTHONPROFILEIMPORTTIME": "1"}).err

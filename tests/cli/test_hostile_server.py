@@ -12,6 +12,7 @@ from tests.cli.mock_server import mock_server, nodes_reply
 MYSELF = "a" * 40
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer",
     [

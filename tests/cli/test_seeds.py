@@ -42,6 +42,7 @@ def test_a_database_is_read_exactly_or_refused() -> None:
             parse_seeds(wrong)
 
 
+@pytest.mark.slow
 def test_the_first_node_that_answers_is_asked() -> None:
     silent = f"{HOST}:{free_port()}"
     with mock_server(SOUND) as address:

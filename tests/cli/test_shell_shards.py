@@ -17,7 +17,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS8_CLI, needs
 from tests.ports import HOST
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 
 KEYS = {f"key:{number}" for number in range(200)}
 
@@ -48,6 +48,7 @@ def cli(nodes, capsysbinary, monkeypatch):
     return run
 
 
+@pytest.mark.smoke
 def test_keys_are_listed_counted_and_flushed_on_all_primaries(cli, nodes):
     assert sorted(cli("KEYS", "*")) == sorted(cli("--scan")) == sorted(KEYS)
     assert cli("dbsize") == ["200"]

@@ -27,6 +27,7 @@ def redirected(redirection: str, *arguments: str) -> Outcome:
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [(), ("--json",)])
 def test_a_full_disk_on_standard_output_is_reported(arguments: tuple[str, ...]) -> None:
     with mock_server(SOUND) as address:
@@ -34,6 +35,7 @@ def test_a_full_disk_on_standard_output_is_reported(arguments: tuple[str, ...]) 
     assert tried == Outcome(1, "", "[ERR] cannot print the report: No space left on device\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("redirection", [">&-", "<&-", "2>&-", "<&- >&- 2>&-"])
 def test_closed_streams_are_ignored(redirection: str) -> None:
     with mock_server(SOUND) as address:
@@ -47,6 +49,7 @@ def test_a_broken_pipe_is_not_reported() -> None:
     assert (tried.out, tried.err) == ("", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["latin-1", "ascii"])
 def test_a_character_that_the_terminal_lacks_is_escaped(encoding: str) -> None:
     with mock_server("$3\r\n€\r\n".encode()) as address:

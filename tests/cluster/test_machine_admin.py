@@ -141,6 +141,7 @@ def test_forgetting_a_node_twice_is_fine() -> None:
     assert stage.ask(ev.Forget(D)) == "OK"
 
 
+@pytest.mark.slow
 def test_one_forget_is_enough_for_the_whole_cluster() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1)

@@ -56,6 +56,7 @@ class Model:
         pytest.fail(f"the steps do not end: {self.layout} {self.shards} {self.spares} {self.options}")
 
 
+@pytest.mark.slow
 def test_the_steps_end_and_leave_enough_copies():
     for rng in map(Random, range(4 * TRIALS)):
         layout = Layout(rng.randint(1, 6), rng.randint(1, 4))
@@ -67,6 +68,7 @@ def test_the_steps_end_and_leave_enough_copies():
         assert model.fewest_left > max(durable, not allows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("means", ["a spare", "a replacement", "a second replica", "the directive"])
 def test_any_seating_in_three_even_zones_is_spread(means):
     for rng in map(Random, range(TRIALS)):

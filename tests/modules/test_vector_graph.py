@@ -65,6 +65,7 @@ def test_only_a_large_graph_has_nodes(size):
     assert len(owner.graph.unlinked()) == (0 if size > MIN_ROWS else size)
 
 
+@pytest.mark.slow
 def test_a_successor_takes_over_after_many_updates_and_no_query_has_to_scan():
     owner = Owner(1200)
     fresh, [first] = owner.graph.memory, owner.indexes()
@@ -107,6 +108,7 @@ def test_a_backlog_keeps_no_graph_alive():
     assert not owner.step()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "write", [lambda n, blob: ("VADD", "v", "FP32", blob, n, "EF", 5), lambda n, blob: ("HSET", n, "v", blob)]
 )
@@ -148,6 +150,7 @@ def test_an_outdated_usearch_is_refused(monkeypatch, version):
     assert node("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_with_an_outdated_usearch_all_data_arrives_and_is_scanned(monkeypatch):
     source, replica, from_aof, from_snapshot, target = map(Searcher, range(1, 6))
     catch_up, size = replica.follow(source), MIN_ROWS + 50

@@ -88,6 +88,7 @@ def test_a_client_that_keeps_being_refused_gets_advice(stage, code):
     assert stage.play(20).cautions == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("excuse", ["one burst", "reloads", "reshard", "failover", "dead owner"])
 def test_a_cluster_client_may_get_moved(stage, excuse):
     stage.errors["MOVED"] = 50

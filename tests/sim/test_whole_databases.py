@@ -9,8 +9,6 @@ from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
 
-pytestmark = pytest.mark.smoke
-
 HOME = home_slot(1)
 READ_ANY = "return redis.call('GET',ARGV[1])"
 
@@ -35,6 +33,7 @@ def test_the_owner_runs_commands_on_any_keys(link):
     assert link.ask("SPUBLISH", "a", "hello") == 0
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("shebang", ["", "#!lua\n", "#!lua flags=no-cluster\n"])
 @pytest.mark.parametrize("keys", [(), ("b",), ("a", "b")])
 def test_a_script_may_use_any_key(link, shebang, keys):
@@ -68,6 +67,7 @@ def test_a_query_answers_from_its_own_database(cluster, link):
     assert link.ask("TS.QUERYINDEX", "kind=load") == ["a"]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("line", ["MOVE a 2", "COPY a c DB 0", "SWAPDB 1 2", "SELECT 0", "FLUSHALL"])
 def test_nothing_reaches_another_database(link, line):
     link.ask("SET", "a", 1)

@@ -30,7 +30,7 @@ from tests.cli.local.test_local_safety import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_ports
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 
 STANDALONE = ("--standalone", "--detach")
 
@@ -54,6 +54,7 @@ def record(root: Path, first: int, *, count: int = 1, is_running: bool = False) 
     return root / str(first)
 
 
+@pytest.mark.smoke
 def test_a_standalone_server_is_found_without_arguments_and_keeps_its_data(root, monkeypatch):
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     started = shoal_process("up", *STANDALONE, "--tls", "--port", 0, "--", "--maxmemory", "50mb")
@@ -106,6 +107,7 @@ def test_a_taken_default_port_gets_advice(monkeypatch):
             ports.require_free_ports(LocalCluster(HOST, (port,), 1, 0, standalone=True), [port], ())
 
 
+@pytest.mark.smoke
 def test_ensure_starts_only_what_is_down_and_each_node_has_its_metrics_port(local):
     metrics = free_ports(2)[0]
     words = ("--ensure", "--json", "--primaries", 2, "--replicas", 0, "--", "--metrics-port", metrics)
@@ -149,6 +151,7 @@ def test_the_nodes_of_a_killed_foreground_up_save_and_stop(local):
     assert b"value" in (local.home / "dump.rdb").read_bytes()
 
 
+@pytest.mark.smoke
 def test_ctrl_c_before_the_nodes_are_ready_is_an_interrupt(local, tmp_path):
     local.server = tmp_path / "never-ready"
     local.server.write_text("#!/bin/sh\nexec sleep 600\n")

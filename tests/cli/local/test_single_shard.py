@@ -18,8 +18,6 @@ from tests.ports import HOST, free_ports
 from tests.processes.metrics import get
 from tests.processes.nodes import ask, running_node
 
-pytestmark = pytest.mark.smoke
-
 SINGLE = tuple(word for name, value in DIRECTIVES.items() for word in (f"--{name}", value))
 USE_THE_SETTINGS = """
 import celery, django.conf, django.core.cache
@@ -97,6 +95,7 @@ def test_a_shard_with_a_witness_is_created_backed_up_filled_and_split(nodes, tmp
     assert f"Automatically selected master {second}" in added
 
 
+@pytest.mark.smoke
 @pytest.mark.processes
 def test_two_nodes_are_warned_until_a_third_one_joins(nodes):
     pair, plain = nodes.start(2, *SINGLE), nodes.start(1)[0]
@@ -129,6 +128,7 @@ def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
         shoal("down", *place, "--delete")
 
 
+@pytest.mark.smoke
 @pytest.mark.processes
 def test_up_gives_each_node_a_sentinel_port(tmp_path):
     place, ports = ("--dir", tmp_path / "shard"), free_ports(3)

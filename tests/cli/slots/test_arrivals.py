@@ -99,7 +99,6 @@ def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy
     assert (sizes(source), sum(sizes(*shards))) == ([0], KEYS)
 
 
-@pytest.mark.smoke
 def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
     fill(source)
     limit(target, "1mb")

@@ -101,6 +101,7 @@ def test_three_primaries_get_the_ranges_redis_gives_them() -> None:
     assert even_ranges(3) == [(0, 5460), (5461, 10922), (10923, 16383)]
 
 
+@pytest.mark.slow
 @given(st.integers(0, 20000), st.lists(st.fractions(0, 100), min_size=1, max_size=8))
 def test_shares_add_up_and_are_less_than_one_from_exact(total: int, weights: list[Fraction]) -> None:
     if not any(weights):
@@ -129,6 +130,7 @@ def test_a_reshard_moves_exactly_what_was_asked_in_proportion(
         assert abs(len(move.slots) - count * len(givers[move.source]) / available) < 1
 
 
+@pytest.mark.slow
 @given(owners(), st.sets(st.integers(0, SLOT_COUNT - 1), max_size=50))
 def test_named_slots_end_at_the_target_and_naming_them_again_moves_nothing(
     slots: dict[str, list[int]], wanted: set[int]
@@ -144,6 +146,7 @@ def test_a_named_slot_without_owner_is_an_error() -> None:
         plan_named_slots({"a": [1], "b": [2]}, "a", [2, 7])
 
 
+@pytest.mark.slow
 @given(owners(), st.data())
 def test_a_rebalance_is_fair_minimal_and_idempotent(slots: dict[str, list[int]], data: st.DataObject) -> None:
     weights = {name: data.draw(st.fractions(0, 10), label=name) for name in slots}

@@ -37,6 +37,7 @@ def connect(plain: PlainCluster, database: int) -> redis.Redis:
     return plain.entry.client(port=plain.port, db=database, **options)
 
 
+@pytest.mark.smoke
 def test_the_cache_of_redis_py_sees_a_change(plain: PlainCluster) -> None:
     cached = plain.entry.client(port=plain.port, db=1, protocol=3, cache_config=CacheConfig())
     with cached, connect(plain, 1) as writer:
@@ -64,7 +65,6 @@ def test_redis_benchmark_runs_in_database_0(plain: PlainCluster, pipeline: int) 
             assert direct.dbsize() > 0
 
 
-@pytest.mark.smoke
 @pytest.mark.parametrize("database", [0, 1])
 def test_a_scan_misses_no_key_when_its_slot_fails_over_or_moves(plain: PlainCluster, database: int) -> None:
     """Each fault comes in the middle of a large slot, whose keys have another order on the next node."""

@@ -104,6 +104,7 @@ def test_fields_are_at_the_offsets_of_the_protocol() -> None:
     assert packet[2350:] == pack(">HHHHH", 7001, 17001, 2, 0, 0)
 
 
+@pytest.mark.slow
 @given(messages, st.integers(-3, 300))
 def test_every_type_has_exactly_one_length(message: Message, change: int) -> None:
     packet = encode(message)
@@ -121,6 +122,7 @@ def test_garbage_raises_only_malformed_packet(garbage: bytes) -> None:
         decode(garbage)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(messages, st.data())
 def test_a_mutated_packet_raises_nothing_but_malformed_packet(message: Message, data: st.DataObject) -> None:
@@ -275,6 +277,7 @@ def test_the_longest_packet_is_bounded() -> None:
         list(PacketReader(len(packet) - 1).feed(packet[:16]))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(max_size=9), st.binary(max_size=40)), min_size=1), st.integers(1, 200))
 def test_messages_that_travel_together_arrive_alike_however_they_are_cut(messages, size) -> None:
     sent = Publish(None, messages), Publish(None, messages, sharded=True), PING, Publish(HEADER, messages)

@@ -69,6 +69,7 @@ def test_a_restarted_primary_waits_regardless_of_its_first_event() -> None:
 # Replica migration
 
 
+@pytest.mark.slow
 def test_a_spare_replica_moves_to_a_primary_that_lost_its_last() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 2)

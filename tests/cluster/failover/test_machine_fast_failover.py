@@ -287,6 +287,7 @@ def test_a_voter_votes_again_for_the_same_replica() -> None:
 # Whole clusters
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replicas", [1, 2, 3])
 def test_one_shard_fails_over_again_and_again_while_the_others_serve(replicas: int) -> None:
     world, hosts = cluster(3, replicas)
@@ -302,6 +303,7 @@ def test_one_shard_fails_over_again_and_again_while_the_others_serve(replicas: i
     assert not hosts[1].emitted(fx.ClusterStateChanged)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap_ms", range(4))
 @pytest.mark.parametrize("order", [1, -1])
 def test_two_primaries_are_killed_together(gap_ms: int, order: int) -> None:
@@ -327,6 +329,7 @@ def test_primaries_without_replicas_have_the_node_timeout_to_restart(killed: int
     world.until(lambda: not hosts[2].view.state_ok, TIMEOUT_MS + AT_ONCE_MS)
 
 
+@pytest.mark.slow
 def test_a_killed_replica_fails_at_once_but_has_the_node_timeout_before_another_migrates() -> None:
     world, hosts = cluster(3, 2)
     for host in hosts[3:5]:
@@ -357,6 +360,7 @@ def test_a_primary_serves_again_if_its_replica_dies_during_the_election() -> Non
     assert not hosts[1].emitted(fx.ClusterStateChanged)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap_ms", [0, 1, 2, 4, 300])
 def test_a_cluster_stops_and_starts_node_by_node(gap_ms: int) -> None:
     world, hosts = cluster(3, 1)

@@ -31,6 +31,7 @@ def restart_empty(world: ClusterWorld, addresses: dict[Host, str]) -> None:
         world.restart(host, keep_data=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reused", [False, True], ids=["new-addresses", "each-other's-addresses"])
 @pytest.mark.parametrize("hub", [0, 5], ids=["primary", "replica"])
 @pytest.mark.parametrize("hub_asks", [True, False], ids=["meets-all", "is-met-by-all"])
@@ -112,6 +113,7 @@ def test_a_handshake_that_is_dropped_or_expires_is_logged() -> None:
     assert sum("Handshake with cache-6:17000 timed out" in line for line in stage.log_lines()) == 1
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1, max_size=60))
 @example(LONG_NAME)
 @example("n" * 45)

@@ -89,6 +89,7 @@ def test_the_file_round_trips(tls_cluster: bool) -> None:
     assert parse_config(format_config(saved, tls_cluster=tls_cluster), tls_cluster=not tls_cluster) == saved
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(node_ids, addresses, u16, u16, epochs, st.none() | node_ids),

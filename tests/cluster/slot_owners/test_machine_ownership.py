@@ -269,6 +269,7 @@ def test_replicas_know_the_open_slots_of_their_shard() -> None:
     assert replicas[target.id].view.importing == {0: replicas[target.id].sees(source)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dies", [0, 1])
 def test_a_half_moved_slot_stays_open_after_a_failover_at_either_end(dies: int) -> None:
     world = ClusterWorld()

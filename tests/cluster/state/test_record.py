@@ -78,6 +78,7 @@ def test_a_forgotten_member_stays_out_until_a_later_marker_names_it():
     assert (without.merge(entry), without.merge(later)) == (without, later)
 
 
+@pytest.mark.slow
 @given(records)
 def test_a_record_is_one_word_and_is_read_back_also_with_the_parts_of_a_later_version(record):
     (word,) = str(record).split()

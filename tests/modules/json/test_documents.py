@@ -46,6 +46,7 @@ def test_the_example_in_the_manual():
     run_example("reference/json.md")
 
 
+@pytest.mark.slow
 def test_the_type_passes_the_kit():
     check_type(
         "ReJSON-RL",
@@ -115,6 +116,7 @@ LARGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -139,6 +141,7 @@ def test_a_change_to_one_member_copies_little(command):
     assert ask(server, "JSON.GET", "k") != text and peak < len(text) // 10
 
 
+@pytest.mark.slow
 def test_a_large_document_is_saved_moved_and_freed_in_steps():
     source, target = Node(1), Node(2)
     source("JSON.SET", "k", "$", text := compact({"a": [LARGE, 1], "b": None}))
@@ -180,6 +183,7 @@ def test_the_deepest_document_works_with_every_recursive_command():
     assert list(server.server.keyspace.databases[0].stored(b"k").commands(b"k"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "error"),
     [
@@ -286,6 +290,7 @@ def damage(rng, data):
     return bytes(damaged)
 
 
+@pytest.mark.slow
 def test_a_damaged_payload_is_refused_or_valid(monkeypatch, seed=0, count=1500):
     monkeypatch.setattr(nodes, "PIECE_BYTES", 20)
     rng, server = Random(seed), Ours()
@@ -313,6 +318,7 @@ def _as_stored(digits):
     return int(digits) if -(1 << 63) <= int(digits) < 1 << 64 else float(digits)
 
 
+@pytest.mark.slow
 def test_no_path_breaks_a_write(monkeypatch, seed=0, count=2000):
     """Unlike the differential test, this has nested and repeated matches."""
     monkeypatch.setattr(nodes, "PIECE_BYTES", 20)
@@ -384,6 +390,7 @@ def test_a_path_within_a_filter_is_answered_for_any_number_of_rows(monkeypatch, 
     assert ask(server, "JSON.GET", "k", f"$[?({term})].id") == compact(list(range(0, 3000, 4)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rows", "path", "count"),
     [
@@ -399,6 +406,7 @@ def test_many_paths_on_a_large_document_are_answered(rows, path, count):
     assert len(json.loads(ask(server, "JSON.GET", "k", *map(path.format, range(count))))) == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("other", "start"),
     [
@@ -418,6 +426,7 @@ def test_other_data_buys_a_path_no_steps(monkeypatch, command, other, start):
     assert "too often" in str(ask(server, f"JSON.{command}", "k", start + "[0,0]" * 10 + ".b"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -452,6 +461,7 @@ def test_copies_of_a_value_must_fit_within_maxmemory():
     assert ask(server, "JSON.GET", "k") == text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [20, 1024])
 def test_a_read_and_a_write_find_the_same_values_and_the_routes_lead_to_them(monkeypatch, size):
     monkeypatch.setattr(nodes, "PIECE_BYTES", size)

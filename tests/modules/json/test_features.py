@@ -17,8 +17,6 @@ from tests.processes.durable.shards import CLUSTER, DURABLE, create, wait_until_
 from tests.processes.migration import atomic
 from tests.processes.nodes import running_cluster, running_nodes, wait_for_replica, wait_until
 
-pytestmark = pytest.mark.smoke
-
 DOCUMENT = '{"a":[1,2],"b":true,"n":1,"s":"x"}'
 WRITES = {
     "SET": ("$.n", 2), "MSET": ("$.n", 3), "MERGE": ("$", '{"m":1}'), "NUMINCRBY": ("$.n", 1),
@@ -53,6 +51,7 @@ def test_a_category_and_key_patterns_limit_a_user():
         assert str(ask(server, *command.split())).startswith("NOPERM")
 
 
+@pytest.mark.slow
 def test_a_full_node_refuses_growth_until_it_may_evict():
     server, text = Ours(maxmemory=2 << 20), json.dumps(["x" * 100] * 1000)
     assert replies(server, [("JSON.SET", key, "$", text) for key in range(30)])[-1][1].startswith(b"OOM")

@@ -97,6 +97,7 @@ def test_a_filter_that_may_not_grow_keeps_its_items_and_its_replica_stays_equal(
     expect_equal()
 
 
+@pytest.mark.slow
 def test_one_command_adds_a_bounded_number_of_tables():
     server = Ours()
     ask(server, "CF.RESERVE", "a", 16, "BUCKETSIZE", 1, "MAXITERATIONS", 1)

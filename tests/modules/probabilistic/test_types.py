@@ -216,6 +216,7 @@ def server_with(name):
     return server, server.server.keyspace.databases[0].stored(b"a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SAMPLES)
 def test_a_damaged_payload_is_refused_or_usable(name):
     (server, value), rng, outcomes = server_with(name), Random(SEED), Counter()
@@ -230,6 +231,7 @@ def test_a_damaged_payload_is_refused_or_usable(name):
     assert outcomes.keys() == {"b'OK'", "ERR Bad data format"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["bloom", "cuckoo"])
 def test_a_damaged_header_is_refused_or_usable(name):
     (server, value), rng, refused = server_with(name), Random(SEED), 0

@@ -156,6 +156,7 @@ REDUCERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [[], ["city"], ["kind", "city"]])
 def test_each_reducer_agrees_with_a_plain_computation(any_shop, names):
     groups = {}
@@ -184,6 +185,7 @@ def test_a_row_is_in_the_group_of_each_element(any_shop):
     assert found == {**counts, "x": SIZE}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "expression",
     ["@x*2-1", "1/(@x-7)", "@x%(@x-3)", "-@x<-9||!@x", "log(@x-2)", "sqrt(@x)>3&&@x!=16", "exp(@x*9)"],
@@ -200,6 +202,7 @@ def test_many_groups_leave_in_the_order_of_their_oldest_documents(any_shop):
     assert [(int(row["x"]), int(row["count"])) for row in rows] == list(expected.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("cursor", ["", "WITHCURSOR"])
 def test_a_reply_in_parts_equals_one_that_is_encoded_at_once(monkeypatch, protocol, cursor):
@@ -277,6 +280,7 @@ def test_a_document_that_is_replaced_during_the_steps_keeps_its_row(shop):
     assert [row["__key"] for row in rows_of(shop.finish())] == list(shop.documents)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stages", ["", "SORTBY 1 @n MAX 1000", "GROUPBY 1 @__key"])
 def test_each_document_has_one_row_although_all_change_in_every_turn(shop, stages):
     rng, turns = Random(2), 0
@@ -290,6 +294,7 @@ def test_each_document_has_one_row_although_all_change_in_every_turn(shop, stage
     assert sorted(row["__key"] for row in rows_of(shop.finish())) == sorted(shop.documents)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "error"),
     [
@@ -500,6 +505,7 @@ def test_what_one_document_expands_to_is_refused_within_maxmemory(stages):
 # --- what a user may see ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["d:*", "*:*", "d:1*", "d:?", r"d\*", "d[:*", "d:*1"])
 def test_a_count_follows_the_key_patterns_and_expiry(any_shop, pattern):
     any_shop.world.server.keyspace.databases[0].set_expiry(b"d:1", 1)
@@ -521,6 +527,7 @@ def test_a_cursor_reads_on_with_the_present_rules_of_its_reader(shop):
     assert keys == read_ahead + [key for key in later if key.startswith("d:1")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "layout", "seconds"),
     [

@@ -50,6 +50,7 @@ def answers_or_refuses(node, *command):
         assert "internal error" not in str(error), command
 
 
+@pytest.mark.slow
 def test_no_query_causes_an_internal_error(node):
     rng = Random(1)
     for _ in range(ROUNDS):
@@ -79,6 +80,7 @@ def make_expression(rng, depth=2):
     return f" {rng.choice(OPERATORS.split())} ".join(operands) or rng.choice(EXPRESSION_PIECES.split())
 
 
+@pytest.mark.slow
 def test_no_pipeline_causes_an_internal_error(node):
     rng = Random(2)
     for _ in range(ROUNDS // 2):
@@ -119,6 +121,7 @@ ODD_VALUES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_json", [False, True])
 def test_no_document_stops_the_node(is_json):
     node, prefix = Searcher(), "$." * is_json
@@ -151,6 +154,7 @@ def test_no_document_stops_the_node(is_json):
     assert node.index().memory_bytes() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "error"),
     [

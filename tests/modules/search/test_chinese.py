@@ -11,10 +11,12 @@ from tests.modules.harness import check_files_and_replica
 from tests.modules.search.support import Searcher
 from tests.modules.search.test_differential import commands, same_values
 from tests.modules.search.test_expansion import check
+from tests.optional import needs_packages
 
 CREATE = "FT.CREATE i LANGUAGE chinese SCHEMA t TEXT"
 
 
+@needs_packages("rjieba")
 @pytest.mark.peers
 @pytest.mark.processes
 def test_common_words_are_found_and_marked_as_in_redis(tmp_path):
@@ -23,6 +25,7 @@ def test_common_words_are_found_and_marked_as_in_redis(tmp_path):
     check_files_and_replica(tmp_path, commands(CREATE), later, reads, agrees=same_values)
 
 
+@needs_packages("rjieba")
 def test_a_query_is_segmented_like_the_documents_of_its_language():
     node = Searcher()
     node.run("FT.CREATE i LANGUAGE_FIELD l SCHEMA t TEXT")
@@ -37,6 +40,7 @@ def test_a_query_is_segmented_like_the_documents_of_its_language():
         node.keys("$q", "PARAMS", 2, "q", "绿茶" + " x" * 60_000, "LANGUAGE", "chinese")
 
 
+@needs_packages("rjieba")
 def test_marks_and_summaries_keep_the_text_whole():
     node, rng = Searcher(), Random(1)
     node.run(CREATE)
@@ -69,6 +73,7 @@ def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monk
     assert node.keys("喜欢绿茶") == ["a"]
 
 
+@needs_packages("rjieba")
 @pytest.mark.peers
 @pytest.mark.parametrize(
     "line",

@@ -39,6 +39,7 @@ def nodes(request):
     assert not expired.keyspace.expired_fields
 
 
+@pytest.mark.slow
 def test_queries_find_the_same_documents(nodes):
     rng = Random(1)
     for query in ("*", "*=>[KNN 9 @v $q]", *(make_query(rng, 2, depth=2)[0] for _ in range(300))):
@@ -46,6 +47,7 @@ def test_queries_find_the_same_documents(nodes):
         assert expired == deleted, query
 
 
+@pytest.mark.slow
 def test_sorting_and_grouping_see_the_same_values(nodes, monkeypatch):
     monkeypatch.setattr(searching, "FIRST_BATCH", 30)
     for name in "nhg":
@@ -56,6 +58,7 @@ def test_sorting_and_grouping_see_the_same_values(nodes, monkeypatch):
         assert nodes[0].run(line) == nodes[1].run(line)
 
 
+@pytest.mark.slow
 def test_rows_have_the_same_fields(nodes):
     for line in (
         "FT.SEARCH i *",

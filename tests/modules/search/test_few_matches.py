@@ -47,6 +47,7 @@ def test_scores_and_order_do_not_depend_on_the_number_of_matches(node, monkeypat
     assert answers(1000) == answers(-1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", ["COSINE", "IP", "L2"])
 def test_distances_do_not_depend_on_the_number_of_vectors(monkeypatch, metric):
     def answers(few):

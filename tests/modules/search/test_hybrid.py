@@ -103,6 +103,7 @@ def test_the_example(tmp_path):
     assert "1 passed" in run_pytest(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_json", [False, True])
 @pytest.mark.parametrize("metric", ["L2", "IP", "COSINE"])
 def test_generated_queries_agree_with_the_model(metric, is_json, monkeypatch):
@@ -207,6 +208,7 @@ def test_a_document_that_changes_during_a_pause_has_one_row_with_its_new_score(m
     assert {"__key": "d:59", "t": "new", "near": "1"} in rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "error"),
     [
@@ -231,6 +233,7 @@ def test_bad_input_is_named(node, line, error):
         node.run(line, *NEAR)
 
 
+@pytest.mark.slow
 def test_a_damaged_query_is_answered_or_refused():
     rng, world, errors = Random(1), World(), []
     fill(client := world.client(), documents := make_documents(rng))

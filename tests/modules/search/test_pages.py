@@ -74,6 +74,7 @@ def test_an_explanation_ends_at_the_score(node, query):
     assert line == b"Final BM25 : words BM25 %.2f * document score 1.00" % score
 
 
+@pytest.mark.slow
 def test_suggestions_pass_the_type_kit():
     check_type(
         "trietype0",
@@ -83,6 +84,7 @@ def test_suggestions_pass_the_type_kit():
     )
 
 
+@pytest.mark.slow
 def test_the_best_suggestions_are_those_of_a_scan_and_the_older_wins(node):
     rng, model = Random(1), {}
     for step in range(7000):

@@ -76,6 +76,7 @@ def reply_to(node, client, meanwhile=lambda: None):
     return b"".join(client.out)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", QUERIES, ids=" ".join)
 def test_the_reply_has_all_writes_until_it_is_sent(node, query):
     rng = Random(2)
@@ -88,6 +89,7 @@ def test_the_reply_has_all_writes_until_it_is_sent(node, query):
         assert reply_to(node, paused(node, *query), change) == at_once(node, *query)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", QUERIES[::3], ids=" ".join)
 @pytest.mark.parametrize(
     "lines",
@@ -162,6 +164,7 @@ def test_return_cannot_repeat_a_field_without_limit(node):
     assert at_once(node, "@g:{large}", "RETURN", "60", *names).startswith(b"-The fields of RETURN")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "count", "error"),
     [

@@ -35,6 +35,7 @@ def is_close(document, words, slop, in_order):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "LANGUAGE_FIELD $.language"])
 def test_slop_finds_what_a_scan_finds(options, monkeypatch):
     monkeypatch.setattr(proximity, "MAX_JOINED_BYTES", 500)

@@ -15,6 +15,9 @@ from shoal.node.modules.search.index.wkt import MAX_POINTS
 from tests.modules.harness import Pair, run_example
 from tests.modules.search.support import Searcher
 from tests.modules.search.test_differential import same_values
+from tests.optional import import_or_skip, needs_packages
+
+pytestmark = needs_packages("shapely")
 
 RELATIONS = "WITHIN", "CONTAINS", "INTERSECTS", "DISJOINT"
 SQUARE = "POLYGON((0 0, 0 4, 4 4, 4 0, 0 0))"
@@ -28,7 +31,7 @@ MALFORMED = [
 @pytest.fixture(params=["FLAT", "SPHERICAL"])
 def system(request):
     if request.param == "SPHERICAL":
-        pytest.importorskip("spherely", reason="it has no wheel for some systems")
+        import_or_skip("spherely")  # it has no wheel for some systems
     return request.param
 
 

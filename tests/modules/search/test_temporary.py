@@ -45,6 +45,7 @@ def test_a_drop_deletes_the_documents_unless_it_is_told_not_to(node, line, keys)
     assert after(node, 3000) == (0, keys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replicas", [(1,), (1, 0, 0)])
 def test_writes_to_one_shard_keep_it_on_all(replicas):
     cluster = filled(replicas)
@@ -58,6 +59,7 @@ def test_writes_to_one_shard_keep_it_on_all(replicas):
     assert not any(cluster.ask(node, "DBSIZE") for node in cluster.nodes)
 
 
+@pytest.mark.slow
 def test_it_stays_while_a_shard_is_down():
     cluster = filled(cluster_require_full_coverage=False)
     cluster.ask(cluster.nodes[0], *CREATE.split())
@@ -66,6 +68,7 @@ def test_it_stays_while_a_shard_is_down():
     assert all(definitions(node) and cluster.ask(node, "DBSIZE") for node in cluster.alive)
 
 
+@pytest.mark.slow
 def test_in_a_whole_database_the_time_starts_again_after_a_failover():
     cluster = PlainCluster()
     cluster.plain(0)("HSET", "doc:1", "color", "red")

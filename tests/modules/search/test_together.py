@@ -104,6 +104,7 @@ def test_a_flush_deletes_the_indexes_also_on_a_replica(node, flush):
     node.run("FT.ALIASADD a i")
 
 
+@pytest.mark.slow
 def test_a_full_node_evicts_documents_with_their_share_of_the_index():
     node = Searcher()
     node.run(f"FT.CREATE i {SCHEMA}")

@@ -15,6 +15,7 @@ from tests.modules.search.generated import create_command, make_document, make_q
 from tests.modules.search.support import Searcher, blob
 from tests.modules.search.test_differential import same_values
 from tests.modules.search.test_together import NEAREST, SCHEMA, fill
+from tests.optional import needs_packages
 
 
 @pytest.fixture
@@ -196,6 +197,7 @@ def test_a_profile_tells_nothing_of_forbidden_keys(node):
         assert {each[b"Counter"] for each in shard[b"Result processors profile"]} == {1}
 
 
+@pytest.mark.slow
 def test_profiling_changes_no_result():
     node, rng = Searcher(), Random(1)
     node(*create_command(False))
@@ -206,8 +208,8 @@ def test_profiling_changes_no_result():
         profile(node, kind, make_query(rng, 2, depth=3)[0], "PARAMS", 2, "q", blob(0, 0))
 
 
+@needs_packages("shapely")
 def test_shapes_have_a_size_and_an_iterator(node):
-    pytest.importorskip("shapely")
     node.run("FT.ALTER i SCHEMA ADD s GEOSHAPE FLAT")
     node("HSET", "d:1", "s", "POINT(1 1)")
     assert node("FT.INFO", "i")[b"geoshapes_sz_mb"] > 0

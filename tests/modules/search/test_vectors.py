@@ -72,6 +72,7 @@ def test_huge_vectors_find_themselves(metric):
     assert nearest(node, blob(0, 3e38), 1) == {1: 0}
 
 
+@pytest.mark.slow
 def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatch):
     node, rng = Searcher(), np.random.default_rng(2)
     create(node, "HNSW", "FLOAT32", 8, "COSINE", more="n NUMERIC")
@@ -101,6 +102,7 @@ def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatc
     assert len(nearest(node, query.tobytes(), 5000)) == 2700
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", ["L2", "COSINE"])
 def test_queries_also_find_the_vectors_that_the_graph_still_lacks(metric):
     node, rng = Searcher(), np.random.default_rng(3)

@@ -56,6 +56,7 @@ def add_any(node, rng, key, samples, time):
         samples[time] = AGGREGATORS[policy](numbers) if numbers else nan
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_ranges_and_reducers(seed):
     node, rng, series = Node(1), Random(seed), {"a": {}, "b": {}}
@@ -78,6 +79,7 @@ def test_ranges_and_reducers(seed):
         assert groups[b"kind=x"][-1] == close_to(rows), name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_rules_with_late_samples_deletions_and_a_restart(seed):
     node, rng, samples = Node(1), Random(seed), {0: nan}

@@ -112,6 +112,7 @@ def test_an_oversized_chunk_is_split_so_that_it_cannot_outgrow_the_format():
     assert len(ask(server, "DUMP", "a")) < 200
 
 
+@pytest.mark.slow
 def test_files_and_a_replica_keep_rules_with_their_open_buckets(tmp_path):
     writes, reads = [("TS.CREATE", "source", "CHUNK_SIZE", 64, "RETENTION", 500), ("TS.CREATE", "idle")], []
     for name in AGGREGATORS:

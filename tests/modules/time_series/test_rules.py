@@ -100,6 +100,7 @@ def test_a_destination_keeps_what_its_source_no_longer_has(node):
     assert samples(node, "sums") == {0: 2, 10: 1, 100: 10, 110: 10, 120: 10}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", AGGREGATORS[:-1])
 def test_a_destination_equals_the_aggregated_source_after_any_writes_and_deletions(name):
     """A late sample does not change the time-weighted averages of the buckets next to its own."""
@@ -132,6 +133,7 @@ def random_command(rng, source, clock):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_snapshots_and_replicas_stay_right_whatever_happens_to_the_keys(seed):
     """A file from any moment, with the writes since then, must give the same data."""
@@ -162,6 +164,7 @@ def test_snapshots_and_replicas_stay_right_whatever_happens_to_the_keys(seed):
         check_dataset(primary.keyspace)
 
 
+@pytest.mark.slow
 def test_a_snapshot_keeps_a_large_destination_as_it_was(node):
     node("TS.ALTER", "sums", "CHUNK_SIZE", 48)
     node("TS.MADD", *(word for n in range(2, 9000) for word in ("raw", 10 * n, n / 7)))
@@ -190,6 +193,7 @@ def take_away(node, key):
     return lambda: node("RESTORE", key, 0, payload)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", AGGREGATORS[:-1])
 def test_a_destination_gets_the_late_samples_and_deletions_that_it_has_missed(name):
     rng = Random(name)

@@ -27,6 +27,7 @@ from tests.modules.harness import ask, replies, run_example
 from tests.modules.time_series.generated import AGGREGATORS
 
 
+@pytest.mark.slow
 def test_the_kit():
     check_type(
         "TSDB-TYPE",
@@ -52,6 +53,7 @@ def test_a_chunk_returns_any_samples_and_is_the_same_in_both_implementations(is_
         assert list(map(bytes, chunk.samples())) == [bytes(times), bytes(values)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunks", [chunk_loops, pure_chunks])
 @pytest.mark.parametrize("is_compressed", [True, False])
 def test_replacing_the_last_value_gives_the_same_chunk_as_packing_again(chunks, is_compressed):
@@ -87,6 +89,7 @@ def test_a_value_is_a_finite_number_of_json_and_nothing_else():
         assert value == expected if math.isfinite(expected) else math.isnan(value), text
 
 
+@pytest.mark.slow
 def test_a_series_equals_a_dictionary_after_any_writes_and_deletions():
     rng, server, expected = Random(3), Ours(), {}
     for key, encoding in (("a", "COMPRESSED"), ("b", "UNCOMPRESSED")):
@@ -116,6 +119,7 @@ def test_retention_bounds_the_memory():
 # --- ranges --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in AGGREGATORS if name not in ("first", "last")])
 def test_a_reversed_range_has_the_same_buckets_also_with_empty_and_latest(name):
     rng, server = Random(name), Ours()
@@ -210,6 +214,7 @@ def check_damaged_payloads(rounds, seed=4):
     assert 0 < accepted < rounds
 
 
+@pytest.mark.slow
 def test_damaged_payloads():
     check_damaged_payloads(400)
 
@@ -217,6 +222,7 @@ def test_damaged_payloads():
 # --- limits on the work --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("chunk_size", "is_refused"), [(4096, False), (1 << 20, True)])
 def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
     monkeypatch, chunk_size, is_refused
@@ -230,6 +236,7 @@ def test_many_late_samples_are_refused_at_once_only_if_the_chunks_are_large(
     assert len(ask(server, "TS.RANGE", "a", 0, 99)) == (0 if is_refused else 9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("samples", "is_refused"),
     [
@@ -284,6 +291,7 @@ def test_filters_pay_only_for_the_series_that_are_left(monkeypatch):
     assert "too many filters" in str(ask(server, "TS.QUERYINDEX", "a=1", *others))
 
 
+@pytest.mark.slow
 def test_a_backfill_beside_a_daily_rule_is_far_below_the_limit(monkeypatch):
     monkeypatch.setattr(write_limit, "FREE_WORK", write_limit.FREE_WORK // 100)
     server = Ours()

@@ -24,6 +24,7 @@ def blob(number, dimensions=12):
     return np.random.default_rng(number).normal(size=dimensions).astype("<f4").tobytes()
 
 
+@pytest.mark.slow
 def test_the_kit():
     check_type(
         "vectorset",
@@ -65,6 +66,7 @@ def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantizatio
     stored.check()
 
 
+@pytest.mark.slow
 def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
     node, other = Searcher(), Searcher(2)
     for number in range(1001):
@@ -81,6 +83,7 @@ def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
     node.check()
 
 
+@pytest.mark.slow
 def test_a_filter_on_a_large_set_tests_as_many_elements_as_it_is_allowed():
     node = Node(1)
     for n in range(1500):
@@ -124,6 +127,7 @@ def test_a_user_needs_only_read_access_and_scripts_and_transactions_work():
     assert "NOPERM" in str(ask(server, "VREM", "v", "a"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [("Q8",), ("NOQUANT",), ("BIN",)])
 def test_a_damaged_payload_is_refused_or_gives_a_usable_set(options):
     server, rng = Ours(), Random(1)

@@ -12,7 +12,7 @@ from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
 from tests.processes.durable.shards import CLUSTER, DURABLE, wait_until_ok
 from tests.processes.nodes import SHOAL, connect, form_cluster, running_nodes, wait_until
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 
 
 @pytest.fixture(scope="module", params=["plain", "tls"])
@@ -39,6 +39,7 @@ def held(primary, replica):
         os.kill(replica.pid, signal.SIGCONT)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("is_script", [False, True])
 def test_a_busy_client_waits_like_any_other(nodes, is_script):
     primary = nodes[0]

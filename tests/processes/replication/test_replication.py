@@ -25,7 +25,7 @@ from tests.processes.replication.pairs import (
     until_linked,
 )
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 REDIS7 = (str(REDIS7_SERVER),)
 REAL = [
     pytest.param(REDIS7, id="redis7", marks=[needs(REDIS7_SERVER)]),
@@ -98,6 +98,7 @@ def test_offsets_match_when_a_replica_attaches_before_the_first_write(
         assert contents(replica) == contents(primary) and full_syncs(primary) == 1
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("program", [*REAL, OWN])
 def test_a_replica_follows_us_through_snapshot_stream_and_a_cut_link(
     program: tuple[str, ...], tmp_path: Path
@@ -137,6 +138,7 @@ def test_a_snapshot_is_consistent_while_its_keys_are_written(tmp_path: Path) -> 
         assert contents(replica) == contents(primary)
 
 
+@pytest.mark.smoke
 def test_a_replica_refuses_writes_and_answers_reads(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "primary") as primary, server(OURS, tmp_path / "replica") as replica:
         primary.set("key", "value")
@@ -151,6 +153,7 @@ def test_a_replica_refuses_writes_and_answers_reads(tmp_path: Path) -> None:
         assert primary.execute_command("ROLE")[0] == b"master"
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("program", [REAL[0], OWN])
 def test_wait_returns_once_the_replica_has_the_write(program: tuple[str, ...], tmp_path: Path) -> None:
     with server(OURS, tmp_path / "primary") as primary, server(program, tmp_path / "replica") as replica:
@@ -191,6 +194,7 @@ def test_after_a_failover_all_replicas_resync_partially(tmp_path: Path) -> None:
         assert len(ids) == 1
 
 
+@pytest.mark.smoke
 def test_a_diverged_old_primary_needs_a_full_sync(tmp_path: Path) -> None:
     with server(OURS, tmp_path / "old") as old, server(OURS, tmp_path / "promoted") as promoted:
         fill(old)

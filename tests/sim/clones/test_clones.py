@@ -75,7 +75,6 @@ class Production(PlainCluster):
             self.move(key_slot(key.encode()), target)
 
 
-@pytest.mark.smoke
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_clone_of_a_replica_gets_nothing_and_confirms_nothing(kind):
     cluster = Production(cluster_durable_replicas=1)

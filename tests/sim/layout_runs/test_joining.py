@@ -8,8 +8,6 @@ from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
 
-pytestmark = pytest.mark.smoke
-
 LONG_MS = 8000
 
 
@@ -41,6 +39,7 @@ def test_a_node_needs_only_the_seeds_and_the_secret_to_join():
     fleet.form()
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("moves", [False, True])
 def test_a_primary_that_loses_its_volume_is_replaced_and_joins_again(moves):
     fleet, key = Fleet(0, 6, Layout(3, 1)).form(), tag_of(0)
@@ -71,6 +70,7 @@ def test_members_find_each_other_when_they_have_swapped_addresses():
     fleet.form()
 
 
+@pytest.mark.smoke
 def test_a_wrong_name_does_not_merge_two_clusters():
     fleet, ours, theirs = two_clusters()
     fleet.resolve = lambda node, name: fleet.hosts()

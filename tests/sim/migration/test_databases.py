@@ -13,8 +13,6 @@ from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
 from tests.sim.nodes.node import Node
 
-pytestmark = pytest.mark.smoke
-
 MOVING, STAYING = 2, 4
 HOME = home_slot(MOVING)
 IN_HOME = f"{tag_of(HOME)}key"
@@ -52,6 +50,7 @@ class DatabaseMove(Move):
         assert not len(self.target.server.keyspace)
 
 
+@pytest.mark.smoke
 def test_only_the_database_of_the_slot_moves_and_it_is_hidden_until_then():
     move = DatabaseMove((1, 1, 0))
     move.hold_in_snapshot()
@@ -101,6 +100,7 @@ def test_values_of_any_size_and_type_keep_their_database():
     assert contents[0][2] != contents[MOVING][2]
 
 
+@pytest.mark.smoke
 def test_a_durable_database_survives_a_failover_after_its_move():
     move = DatabaseMove((1, 1, 1), cluster_durable_replicas=1, appendonly=True)
     move.hold_in_snapshot()

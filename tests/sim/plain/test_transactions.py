@@ -5,8 +5,6 @@ import pytest
 from shoal.cluster.slots import key_slot
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
 
-pytestmark = pytest.mark.smoke
-
 
 @pytest.fixture
 def cluster():
@@ -17,6 +15,7 @@ def outcome(client, *lines):
     return client.pipeline("MULTI", *lines, "EXEC")[-1]
 
 
+@pytest.mark.smoke
 def test_a_transaction_on_one_slot_runs_on_its_owner(cluster):
     replies = cluster.plain().pipeline("MULTI", f"INCR {A}", "PING", "LPUSH {a}x 1", f"LPOP {A}", "EXEC")
     assert replies[:5] == ["OK", *["QUEUED"] * 4]
@@ -67,6 +66,7 @@ def test_nothing_in_a_transaction_can_change_a_shared_link(cluster, line):
     assert client.pipeline(f"GET {A}", f"INCR {A}") == [None, 1]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("database", [0, 1])
 def test_watch_sees_a_change_through_any_entry_and_then_ends(cluster, database):
     client, other = cluster.plain(database), cluster.plain(database, cluster.owner(A))

@@ -29,7 +29,7 @@ DURABLE = [
 ]
 LAYOUT = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
 
-pytestmark = [pytest.mark.parametrize("files", ["snapshot", "aof"]), pytest.mark.smoke]
+pytestmark = pytest.mark.parametrize("files", ["snapshot", "aof"])
 
 
 class Upgraded(Cluster):
@@ -75,6 +75,7 @@ class Upgraded(Cluster):
         assert not any(map(kept_key_counts, self.nodes))
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", DEFAULT + DURABLE)
 def test_the_cluster_starts_records_its_shard_and_fails_over(name, files):
     cluster = Upgraded(name, files)
@@ -127,6 +128,7 @@ def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(name, fil
     assert cluster.ask(cluster.owner_of(0), "SET", "{b}new", "value") == "OK"
 
 
+@pytest.mark.smoke
 def test_the_cluster_record_keeps_its_keepers_shards_and_migrations(files):
     cluster = Upgraded("81a858dc-record", files, 7, **LAYOUT)
     first = cluster.nodes[0]

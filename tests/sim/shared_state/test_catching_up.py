@@ -9,8 +9,6 @@ from shoal.node.server.metrics.readiness import why_not_ready
 from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, FILE, Sharing, key_of, libraries_of, library, users_of
 
-pytestmark = pytest.mark.smoke
-
 LOAD = ("FUNCTION", "LOAD", library("lib"))
 POLICY = ("CLUSTER", "CONFIG-SET", "maxmemory-policy", "allkeys-lfu")
 
@@ -20,6 +18,7 @@ def has_all(node) -> bool:
     return state == ({"app"}, {"lib"}, "allkeys-lfu")
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("directives", [{}, {"appendonly": True}, {"requirepass": "pw", "masterauth": "pw"}])
 def test_the_state_survives_a_power_failure_of_all_nodes(directives):
     cluster = Sharing(replicas=(1, 0, 0), **directives)

@@ -26,6 +26,7 @@ def test_the_example_in_the_manual() -> None:
     run_example("reference/arrays.md")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [0, MAX_INDEX - 5000])
 def test_an_array_and_its_copies_behave_like_dicts(base: int) -> None:
     rng = Random(base)
@@ -106,6 +107,7 @@ def test_the_predicates_of_a_search_take_turns_on_a_large_element() -> None:
     assert len(pauses) >= 49
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "length"), [(3000, 1), (2048, 1), (30, 100_000)])
 def test_a_search_encodes_a_long_reply_in_its_steps(size: int, length: int) -> None:
     ours = Ours()

@@ -37,6 +37,7 @@ def a_primary() -> tuple[LocalServer, LocalServer]:
     return primary, replica
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     st.lists(
@@ -191,6 +192,7 @@ NEWER_CASES = [
 """Commands and options that older replicas lack. They are propagated as older equivalents."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "command", "expected"), [*CASES, *NEWER_CASES])
 def test_a_command_is_propagated_in_its_deterministic_form(
     before: list[str], command: str, expected: list[str]

@@ -216,5 +216,5 @@ def limits() -> Iterator[None]:
         yield
 
 
-TestDatasetChanges = DatasetChanges.TestCase
+TestDatasetChanges = pytest.mark.slow(DatasetChanges.TestCase)
 TestDatasetChanges.settings = settings(max_examples=settings().max_examples // 3, stateful_step_count=25)

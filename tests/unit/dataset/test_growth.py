@@ -23,6 +23,7 @@ WRITES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not IS_COMPILED, reason="test_key_expiry.py and test_table.py cover pure Python")
 @pytest.mark.parametrize("kind", WRITES)
 def test_no_write_allocates_a_whole_compiled_table(kind: str) -> None:

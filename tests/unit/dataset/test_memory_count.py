@@ -67,6 +67,7 @@ def count_by_allocator_figure() -> dict[str, float]:
     return ratios
 
 
+@pytest.mark.slow
 def test_the_count_is_close_to_the_figure_of_the_allocator() -> None:
     if heap_meter() is None:
         pytest.skip("this C library or this Python does not tell what it has given out")
@@ -107,6 +108,7 @@ def random_write(rng: Random) -> tuple:
     return rng.choices([(name, key, *args), rng.choice(of_groups), rng.choice(of_keys)], [8, 2, 1])[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_count_does_not_drift(seed: int) -> None:
     rng, world = Random(seed), World()

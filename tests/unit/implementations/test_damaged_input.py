@@ -48,6 +48,7 @@ def world() -> World:
     return World()
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 1 << 32))
 def test_damaged_commands_have_the_replies_and_errors_of_the_reference(world, seed):
     rng = Random(seed)

@@ -30,6 +30,7 @@ def in_python(monkeypatch):
     return names
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 1])
 @pytest.mark.parametrize("opening", ["HELLO 2", "HELLO 3", "AUTH ann any"])
 def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_python, database, opening):
@@ -63,6 +64,7 @@ def test_messages_and_cached_scripts_do(in_python, database):
     assert client.pipeline(*lines) == [0, 0, 7] and in_python == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["BRPOP q 0.01", "BLMOVE q p LEFT LEFT 0.01", "BZPOPMIN z 0.01", "XREAD STREAMS s 0"]
 )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import pytest
+
 from tests.sim.nodes.node import PORT
 from tests.unit.implementations.reference import Outcome
 from tests.unit.implementations.situations import DurableMode
@@ -27,6 +29,7 @@ def commands_beside_an_unconfirmed_write() -> Iterator[Outcome]:
     yield {command[0]: client.replies[1:] for client, command in zip(clients, WITHOUT_DATA, strict=True)}
 
 
+@pytest.mark.slow
 def test_a_command_without_data_does_not_wait_for_the_write_of_another_client(pure):
     (replies,) = pure.compare(commands_beside_an_unconfirmed_write)
     assert all(replies.values())

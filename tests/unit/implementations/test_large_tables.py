@@ -34,6 +34,7 @@ def outcome(world: World, members: list[bytes]) -> list[object]:
     return [*replies, server.aof.take(), keyspace.hits, keyspace.misses, keyspace.changes]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "width"), [(20, 1), (20, 20_000), (2000, 1), (2000, 200), (4200, 1)])
 def test_replies_propagation_and_counters_are_the_same(size: int, width: int) -> None:
     members = [b"%0*d" % (width, number) for number in range(size)]

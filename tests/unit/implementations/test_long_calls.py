@@ -73,6 +73,7 @@ def test_a_long_reply_stays_compiled(client, line):
     assert (sorted(map(str.encode, names)) == sorted(NAMES), in_python) == (True, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

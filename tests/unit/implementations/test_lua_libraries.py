@@ -86,6 +86,7 @@ def test_damaged_messages(agree):
             agree("cmsgpack.unpack(ARGV[1])", bytes([mark, *rng.choices([0, 0, 1, 0xC0, 0xFF], k=size)]))
 
 
+@pytest.mark.slow
 def test_structs(agree):
     rng = Random(4)
     for _ in range(200):

@@ -399,6 +399,7 @@ def test_a_read_only_script_on_a_replica():
     assert run(client, f"EVALSHA_RO {digest} 1 b") == ([0], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("middle", "in_python"),
     [

@@ -47,6 +47,7 @@ def encodings(value):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_values_and_snapshots_have_the_same_bytes(seed):
     def snapshot(budget):

@@ -44,6 +44,7 @@ def test_an_unknown_version_is_refused(version):
     assert refusal(sealed(b"\x00\x0210", version)) == WRONG_CHECKSUM
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(values, st.integers(0), st.integers(1, 255))
 def test_any_altered_byte_breaks_the_checksum(value, at, difference):

@@ -15,6 +15,7 @@ LARGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fill", "change"), LARGE.values(), ids=LARGE)
 def test_both_pause_and_keep_the_value_of_the_first_moment(fill: str, change: str) -> None:
     ours = Ours()

@@ -2,7 +2,6 @@
 
 import tracemalloc
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -17,7 +16,7 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.lzf import compress, compress_part, decompress, decompress_in_steps
 from shoal.node.persistence.rdb_primitives import encode_compressed
 from shoal.node.persistence.rdb_source import RdbSource
-from tests.optional import only_with
+from tests.optional import needs_packages
 
 
 def decompress_in_python(data, size):
@@ -30,7 +29,7 @@ def joined_steps(data, size):
 
 
 READERS = pytest.mark.parametrize("read", [decompress, decompress_in_python, joined_steps])
-needs_library = only_with("python-lzf", find_spec("lzf"))
+needs_library = needs_packages("lzf")
 compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="it needs the compiled codec")
 
 

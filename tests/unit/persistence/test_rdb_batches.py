@@ -72,6 +72,7 @@ def loaded(data, lfu_settings):
     return plain_keyspace(keyspace), accesses, loader.loaded, loader.expired
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged_bytes", [0, 1, 3])
 def test_batches_load_the_same_keys_or_give_the_same_error(damaged_bytes):
     for seed in range(150):

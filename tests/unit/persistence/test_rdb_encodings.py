@@ -152,6 +152,7 @@ SEEDS: list[tuple[Callable[[bytes], list[bytes]], bytes]] = [
 ]
 
 
+@pytest.mark.slow
 @settings(max_examples=1000)
 @given(st.sampled_from(SEEDS), st.lists(st.tuples(st.integers(0, 1 << 16), st.integers(0, 255)), max_size=4))
 def test_mutants_are_refused_or_decoded_within_their_bounds(seed, changes):

@@ -331,6 +331,7 @@ def test_mutants_of_real_files_give_rdb_errors_or_keys(real_files, data):
             assert not isinstance(event, RdbEntry) or plain(event.value) is not None
 
 
+@pytest.mark.slow
 @settings(max_examples=500)
 @given(st.binary(max_size=200), st.integers(1, 50))
 def test_chunking_does_not_affect_the_result_for_random_bytes(body, chunk):

@@ -99,6 +99,7 @@ def test_a_new_index_fills_in_steps_and_reports_its_progress():
     assert len(database.index_of(Sized).digests) == 2000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_an_index_that_is_filling_follows_writes_flushes_and_swaps(seed):
     world, rng = World(databases=2), Random(seed)

@@ -57,6 +57,7 @@ def test_a_built_in_type_passes(name, monkeypatch):
     check_type(name, **BUILT_IN[name])
 
 
+@pytest.mark.slow
 def test_the_example_passes(monkeypatch):
     text = EXAMPLE.read_text()
     assert len(text.splitlines()) <= 100
@@ -159,6 +160,7 @@ def random_entry(call, text):
     return text + call.rng.randbytes(8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("check", "fault", "message"),
     [

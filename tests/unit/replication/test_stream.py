@@ -83,6 +83,7 @@ def test_the_backlog_holds_exactly_the_last_bytes(
             assert backlog.read_from(offset, limit) == stream[offset - start - 1 :][:limit]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_blocks_of")
 @given(st.lists(st.binary(min_size=1, max_size=40)), st.integers(1, 60), st.data())
 def test_retained_bytes_are_kept_beyond_the_backlog_size(

@@ -41,11 +41,13 @@ def test_the_result_is_the_same_at_every_split(stream):
         assert parsed([stream[:cut], stream[cut:]]) == whole, cut
 
 
+@pytest.mark.slow
 @given(parts=cut_streams())
 def test_any_split_stream_matches_the_reference_parser(parts):
     assert parsed(parts) == parsed_by_reference(b"".join(parts))
 
 
+@pytest.mark.slow
 @given(parts=cut_streams())
 def test_the_limit_of_commands_per_feed_does_not_change_the_result(parts):
     whole = parsed_by_reference(b"".join(parts))

@@ -78,6 +78,7 @@ def read_back(data: bytes) -> list[object]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resp", [2, 3])
 @given(reply=replies)
 @example(reply=CommandError(FORGERY))

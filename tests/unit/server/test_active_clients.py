@@ -27,6 +27,7 @@ def test_only_the_clients_that_hold_something_stay_active() -> None:
     assert not world.server.context.active_clients.all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_the_figures_are_those_of_all_clients(seed: int) -> None:
     rng, world = Random(seed), World()

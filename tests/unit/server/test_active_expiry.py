@@ -26,6 +26,7 @@ def test_a_turn_deletes_its_share_and_wants_another_while_keys_are_due() -> None
     assert not world.server.wants_turn
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "counter"),
     [("SET {} v PX 1", "expired"), ("HSETEX h{} PX 1 FIELDS 1 f v", "expired_fields")],

@@ -193,6 +193,7 @@ def test_a_script_is_charged_for_the_values_that_it_makes(world: World, client: 
     assert counted(world) <= world.server.config.maxmemory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ALL_POLICIES)
 @pytest.mark.parametrize(
     "write",
@@ -239,6 +240,7 @@ def test_clients_cause_no_eviction(world: World, client: Client) -> None:
     assert found["used_memory"] - found["mem_not_counted_for_evict"] <= found["maxmemory"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random"])
 def test_each_database_loses_its_share(world: World, client: Client, policy: str) -> None:
     keys = []

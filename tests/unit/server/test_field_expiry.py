@@ -261,6 +261,7 @@ def test_a_replica_reads_a_part_of_a_hash_without_a_walk_or_a_copy(
     assert peak < 20_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "reply"),
     [

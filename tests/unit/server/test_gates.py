@@ -160,6 +160,7 @@ def fresh_flags(server):
     return reads, writes, is_stale, owns_expiry, is_propagating
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_server_flags_follow_random_conditions(seed):
     """Only three conditions overlap at a time. With more, a closed gate would hide a missed update."""

@@ -156,6 +156,7 @@ def test_no_turn_frees_much_of_a_large_value(kind, command):
     assert max(one - other for one, other in pairwise(sizes)) < size / 4
 
 
+@pytest.mark.slow
 @compiled_only
 @pytest.mark.parametrize("kind", FILLS)
 def test_a_value_that_is_still_in_use_stays_whole(kind):

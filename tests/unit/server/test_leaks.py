@@ -55,6 +55,7 @@ def test_what_a_command_discards_is_freed(create, discard):
     assert cyclic_garbage(lambda: run(client, discard)) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "commands", [*CLIENT_STATES, b"*x\r\n", b'"unbalanced\r\n', b"UNKNOWN\r\nAUTH a b\r\n"]
 )

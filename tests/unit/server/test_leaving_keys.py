@@ -86,6 +86,7 @@ def test_a_queued_swapdb_does_not_make_migrate_delete_another_key(source):
     assert source.run("GET k; SELECT 1; GET k") == ["stays", "OK", None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setup", "writer"),
     [

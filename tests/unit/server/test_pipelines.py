@@ -132,6 +132,7 @@ def test_large_replies_are_produced_as_the_client_reads_them() -> None:
     assert answered == 100
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_still_runs_many_commands_per_turn() -> None:
     world = World()
     client = world.client()

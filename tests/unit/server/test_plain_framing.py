@@ -71,6 +71,7 @@ class Link(LinkPipeline):
             self.receive(data[start:end])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_each_request_gets_its_replies_and_pushes_go_past_them(seed):
     rng, counts, data = Random(seed), [], b""

@@ -109,6 +109,7 @@ def test_the_reported_offset_includes_all_earlier_writes(asks: str) -> None:
     assert asks.startswith("WAIT") or b"%d" % size in answer.replace(b"\r\n", b" ")
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(st.one_of(st.binary(max_size=5), st.binary(min_size=500, max_size=520)), min_size=1))
 )

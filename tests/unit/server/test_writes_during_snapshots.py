@@ -29,6 +29,7 @@ WRITES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru", "allkeys-lfu"])
 @pytest.mark.parametrize("prefix", ["", "{tag}"])
 def test_a_snapshot_holds_the_dataset_as_of_its_start(policy, prefix):

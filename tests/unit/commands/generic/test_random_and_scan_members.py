@@ -106,6 +106,7 @@ def test_a_scan_returns_flat_pairs_and_applies_match(client: Client) -> None:
         client("HSCAN h 0 COUNT 0")
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(["SADD a", "SADD b", "SREM a"]), st.integers(0, 9)), max_size=20))
 def test_a_replica_has_the_same_members_after_spop(changes: list[tuple[str, int]]) -> None:
     replica = LocalServer().follow()

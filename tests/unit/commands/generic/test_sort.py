@@ -35,6 +35,7 @@ def test_permissions_are_checked_once_for_all_patterns(monkeypatch: pytest.Monke
     assert len(checks) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fill", ["RPUSH items {0}", "ZADD items {0} {0}"])
 def test_a_limit_without_sorting_reads_only_the_chosen_elements(fill: str) -> None:
     client = Client()

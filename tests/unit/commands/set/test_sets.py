@@ -113,11 +113,13 @@ def test_every_source_is_checked_even_when_the_result_is_empty_anyway(client: Cl
         client("SINTER missing l")
 
 
+@pytest.mark.slow
 @given(st.lists(MEMBERS, min_size=1, max_size=4))
 def test_algebra_matches_python_sets(sets: list[set[bytes]]) -> None:
     check_algebra(sets)
 
 
+@pytest.mark.slow
 @given(st.lists(MANY_MEMBERS, min_size=1, max_size=4))
 def test_algebra_of_large_sets_matches_python_sets(sets: list[set[bytes]]) -> None:
     with low_limits():

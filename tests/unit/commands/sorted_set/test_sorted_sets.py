@@ -54,6 +54,7 @@ def test_infinities_do_not_cancel_out(client: Client) -> None:
     assert client("ZSCORE z a") == math.inf
 
 
+@pytest.mark.slow
 @given(SCORES, st.lists(st.tuples(st.sampled_from(["1", "-2", "0", "-0", "inf", "-inf", "x"]), NAMES)))
 def test_zincrby_is_zadd_with_incr(scores: dict[bytes, float], increments: list[tuple[str, bytes]]) -> None:
     plain, by_option = Client(), Client()
@@ -131,6 +132,7 @@ def test_an_infinity_with_weight_zero_counts_as_zero(client: Client) -> None:
     assert client("ZINTER 2 y z WITHSCORES") == PairList([b"a"], [0.0])
 
 
+@pytest.mark.slow
 @given(SCORES, FEW_SCORES, FEW_SCORES, st.booleans(), st.booleans())
 def test_a_score_range_respects_its_bounds(
     scores: dict[bytes, float], low: float, high: float, low_open: bool, high_open: bool
@@ -155,6 +157,7 @@ PLAIN_RANGES = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from("abcdefghijkl"), FEW_SCORES), PLAIN_RANGES)
 def test_the_fast_paths_for_ranges_match_the_general_path(
     scores: dict[str, float], plain: tuple[str, str, str]
@@ -183,6 +186,7 @@ def test_a_lexicographic_range_respects_its_bounds(
     assert [member for member, _ in found] == expected
 
 
+@pytest.mark.slow
 @given(
     SCORES, st.lists(st.tuples(st.binary(max_size=2), FEW_SCORES)), st.integers(-14, 14), st.integers(-14, 14)
 )

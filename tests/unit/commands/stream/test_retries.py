@@ -58,6 +58,7 @@ WAYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [5, 1200])
 @pytest.mark.parametrize("way", WAYS)
 def test_the_state_reaches_a_node_with_other_directives(way, count):
@@ -109,6 +110,7 @@ def test_a_duplicate_from_redis_adds_nothing_even_if_its_message_is_forgotten():
     assert node("XLEN", "s") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("producers", [20, 1000])
 def test_messages_are_counted_and_freed_in_steps_even_after_a_rename(producers):
     node = Node(1)

@@ -47,6 +47,7 @@ def test_an_approximate_trim_stops_after_a_hundred_nodes(client: Client) -> None
     assert client("XTRIM s MAXLEN ~ 0 LIMIT 1") == 0
 
 
+@pytest.mark.slow
 def test_an_approximate_trim_is_bounded_without_a_node_entry_limit(client: Client) -> None:
     client.call.encoding_limits.stream_nodes = NodeLimits(max_bytes=1, max_entries=0)
     for number in range(1, 10_102):

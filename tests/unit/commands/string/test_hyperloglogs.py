@@ -51,6 +51,7 @@ def test_nothing_is_propagated_where_nothing_changed(client: Client) -> None:
     assert client("PFADD k a") == 0
 
 
+@pytest.mark.slow
 def test_the_self_test_passes(client: Client) -> None:
     assert client("PFSELFTEST") == OK
 

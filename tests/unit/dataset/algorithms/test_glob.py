@@ -51,6 +51,7 @@ def reference_class(rest: bytes, byte: int) -> tuple[bool, bytes]:
     return found != negated, rest[1:]
 
 
+@pytest.mark.slow
 @settings(max_examples=1000)
 @given(PATTERNS, TEXTS)
 def test_it_agrees_with_the_reference(pattern: bytes, text: bytes) -> None:
@@ -72,6 +73,7 @@ def no_automata() -> Iterator[None]:
         cache.cache_clear()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("no_automata")
 @settings(max_examples=1000)
 @given(PATTERNS, TEXTS)
@@ -118,6 +120,7 @@ HOSTILE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", HOSTILE.values(), ids=list(HOSTILE))
 def test_hostile_patterns_do_not_cause_backtracking(pattern: bytes) -> None:
     """A backtracking matcher would never finish, and compiling these as regexes would take a minute."""

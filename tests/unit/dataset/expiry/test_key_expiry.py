@@ -24,6 +24,7 @@ KEYS = 20_000
 NOW_MS = 1_700_000_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(IS_COMPILED, reason="the compiled store has no Python containers")
 @pytest.mark.parametrize("is_lfu", [False, True])
 def test_no_container_of_a_database_holds_more_than_its_share_of_the_keys(is_lfu: bool) -> None:
@@ -133,7 +134,7 @@ class ExpiriesChanges(RuleBasedStateMachine):
         assert {*expiries.random_keys(Random(1), len(expiry_times))} == expiry_times.keys()
 
 
-TestExpiriesChanges = ExpiriesChanges.TestCase
+TestExpiriesChanges = pytest.mark.slow(ExpiriesChanges.TestCase)
 TestExpiriesChanges.settings = settings(stateful_step_count=30)
 
 

@@ -51,6 +51,7 @@ def change_a_key(database, model, key, rng, deletions):
         model[0, key] = (value, expiry_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tags", [1, 20, 3000])
 def test_overlapping_snapshots_see_their_start_while_the_store_grows_and_shrinks(tags):
     rng, database, model, snapshots = Random(tags), database_with([]), {}, []

@@ -20,6 +20,7 @@ else:
 compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="tests the compiled forms")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("kind", dict.fromkeys([FieldExpiries, field_expiries.FieldExpiries]))
 def test_copies_that_change_at_random_match_their_models(monkeypatch, kind, seed):

@@ -102,7 +102,7 @@ class ScoreIndexChanges(RuleBasedStateMachine):
             assert list(reversed(made)) == model[::-1]
 
 
-TestScoreIndexChanges = ScoreIndexChanges.TestCase
+TestScoreIndexChanges = pytest.mark.slow(ScoreIndexChanges.TestCase)
 TestScoreIndexChanges.settings = settings(stateful_step_count=25)
 
 

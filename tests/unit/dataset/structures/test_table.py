@@ -116,7 +116,7 @@ class LargeTable(RuleBasedStateMachine):
         table.check()
 
 
-TestLargeTable = LargeTable.TestCase
+TestLargeTable = pytest.mark.slow(LargeTable.TestCase)
 TestLargeTable.settings = settings(max_examples=60, stateful_step_count=15)
 
 
@@ -187,6 +187,7 @@ def test_an_invalid_cursor_ends_the_scan(kind: type[Table[int]], cursor: int) ->
     assert table.scan(cursor, 10) == (0, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [1, 3, 2 * JOIN_THRESHOLD, MAX_BUCKET_SIZE, 2 * MAX_DICT_SIZE])
 @pytest.mark.parametrize("kind", KINDS)
 def test_sampling_stays_uniform_after_removals(kind: type[Table[int]], left: int) -> None:
@@ -216,6 +217,7 @@ def test_random_pops_return_each_key_once(kind: type[Table[int]], size: int) -> 
         table.pop_random(rng)
 
 
+@pytest.mark.slow
 def test_a_wide_table_takes_less_memory_than_a_dict() -> None:
     size = 100_000
     wide = table_of(size)

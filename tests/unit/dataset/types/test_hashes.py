@@ -82,6 +82,7 @@ def test_a_hash_matches_a_dict_after_every_step(steps: list[tuple[Any, ...]]) ->
         _assert_same(value, model)
 
 
+@pytest.mark.slow
 @given(_steps, _steps)
 def test_a_copy_is_independent_of_the_original(
     before: list[tuple[Any, ...]], after: list[tuple[Any, ...]]
@@ -97,6 +98,7 @@ def test_a_copy_is_independent_of_the_original(
     _assert_same(value, model)
 
 
+@pytest.mark.slow
 @given(_steps)
 def test_enabling_field_expiry_keeps_the_object_and_its_fields(
     steps: list[tuple[Any, ...]],

@@ -39,6 +39,7 @@ SCORES = {
 SIZES = (3, 129, 260, 100, 4000, 2500, 600, 20, 0, 300)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_a_list_and_its_copies_match_their_models(text) -> None:
     rng, value, model, copies = Random(1), ListValue(), [], []
@@ -136,6 +137,7 @@ def test_a_scan_returns_every_member_that_stays_while_scores_and_other_members_c
     assert set(seen) >= set(members)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "width"), [(200, 8), (4096, 8), (4097, 8), (2, 300_000)])
 def test_commands_agree_on_both_sides_of_the_limits_of_compiled_handlers(count: int, width: int) -> None:
     client, texts = World().client(), [str(number).rjust(width, "0") for number in range(count)]

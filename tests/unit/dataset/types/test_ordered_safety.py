@@ -151,6 +151,7 @@ def test_building_a_value_without_memory_fails_cleanly(build) -> None:
             assert list(value) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 2, 128, 129, 1100, 40_000])
 @pytest.mark.parametrize("order", ["ascending", "descending", "shuffled"])
 def test_a_sorted_set_is_restored_from_any_order(size: int, order: str) -> None:

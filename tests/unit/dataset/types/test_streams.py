@@ -65,6 +65,7 @@ def test_numbers_round_trip(number):
     assert text_at(packed, 0) == (b"%d" % number, len(packed))
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.tuples(st.integers(1, 1 << 70), st.lists(st.binary(max_size=70), min_size=1, max_size=3))))
 def test_a_node_keeps_its_entries_and_knows_its_size(entries):
@@ -264,6 +265,7 @@ def test_an_approximate_trim_drops_whole_nodes_up_to_its_limit():
     assert stream.first_id == make_id(55, 0)
 
 
+@pytest.mark.slow
 def test_only_requested_entries_are_decoded(monkeypatch):
     stream, unpacked = filled(100_000, NodeLimits()), []
 

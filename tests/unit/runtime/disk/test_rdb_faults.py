@@ -50,6 +50,7 @@ def saved_value(folder: Path) -> Any:
     return world.client()("GET", "key")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["at once", "in slices"])
 @pytest.mark.parametrize("fault", ["EIO", "ENOSPC", "short"])
 def test_a_failed_save_keeps_the_old_file_and_stops_writes_until_one_succeeds(

@@ -100,6 +100,7 @@ def writes(first: int, last: int) -> list[bytes]:
     return [encoded(f"INCR n; {ASK} marker={number}") for number in range(first, last + 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_aof", [False, True])
 @pytest.mark.parametrize(
     "middle",

@@ -115,6 +115,7 @@ async def test_a_restore_in_steps_ends_after_the_client_has_sent_eof(
     assert await receive_exactly(client, 11) == b"+OK\r\n:100\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "end"),
     [
@@ -196,6 +197,7 @@ async def test_the_available_part_of_a_large_argument_is_read_in_one_turn(nurser
     ours.close()
 
 
+@pytest.mark.slow
 async def test_a_long_pipeline_is_read_in_large_chunks(nursery: trio.Nursery) -> None:
     reactor = Reactor(new_server(), NoEffects(), nursery)
     ours, theirs = socket.socketpair()
@@ -249,6 +251,7 @@ async def test_quit_is_answered_before_the_connection_closes(connect: Connect) -
         assert await client.receive_some(100) == b""
 
 
+@pytest.mark.slow
 async def test_a_client_may_send_a_long_pipeline_before_it_reads(connect: Connect) -> None:
     client = connect()
     count, answer = 50_000, b"$100\r\n%b\r\n" % (b"v" * 100)
@@ -297,6 +300,7 @@ async def test_an_unauthenticated_client_has_a_small_output_limit(nursery: trio.
     ours.close()
 
 
+@pytest.mark.slow
 async def test_commands_sent_before_eof_run_and_get_replies(connect: Connect) -> None:
     client = connect()
     await client.send_all(b"INCR n\r\n" * 30_000)
@@ -307,6 +311,7 @@ async def test_commands_sent_before_eof_run_and_get_replies(connect: Connect) ->
         assert await client.receive_some(100) == b""
 
 
+@pytest.mark.slow
 async def test_a_long_reply_is_completed_after_eof(connect: Connect) -> None:
     client = connect()
     await client.send_all(b"SETRANGE k 9999999 x\r\n")
@@ -366,6 +371,7 @@ async def test_a_registered_socket_gets_callbacks_until_it_is_unregistered(react
     assert not reactor.callbacks
 
 
+@pytest.mark.slow
 async def test_a_turn_that_creates_many_containers_ends_with_a_collection(
     reactor: Reactor, connect: Connect
 ) -> None:

@@ -187,6 +187,7 @@ def test_waits_end_in_the_order_of_their_deadlines(world):
     assert world.server.outgoing == [sooner.session, later.session]
 
 
+@pytest.mark.slow
 def test_stale_deadlines_are_removed(world, writer):
     client = world.client()
     for _ in range(3000):

@@ -187,6 +187,7 @@ def test_a_wait_that_ends_with_an_error_is_one_failed_call(waiting, ending, code
     assert found[f"errorstat_{code}"] == "count=1"
 
 
+@pytest.mark.slow
 def test_keysizes_counts_each_lasting_key_once_while_others_write():
     world = World()
     asker, writer = world.client(), world.client()

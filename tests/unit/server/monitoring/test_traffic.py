@@ -54,6 +54,7 @@ def profile(client):
     return as_dict(client("HOTKEYS", "GET")[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["fast", "slow", "transaction"])
 @pytest.mark.parametrize(
     ("line", "reply", "keys"),
@@ -110,6 +111,7 @@ def test_refused_discarded_keyless_and_replayed_commands_do_not_count():
     assert not any(world.server.traffic.slots.cells)
 
 
+@pytest.mark.slow
 def test_the_default_settings_find_the_hottest_key_and_slot_and_follow_a_change():
     world, client = member()
     world.timer.step_us = 1
@@ -134,6 +136,7 @@ def test_the_default_settings_find_the_hottest_key_and_slot_and_follow_a_change(
     assert rates(client) == {}
 
 
+@pytest.mark.slow
 def test_a_burst_is_sampled_less_without_lowering_its_rate():
     world, client = member()
     for _ in range(100):
@@ -197,6 +200,7 @@ def test_rates_are_per_database_and_per_second_of_the_last_window():
     assert client("HOTKEYS", "GET") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ratio", [1, 10])
 def test_a_profile_estimates_heavy_traffic_and_stops_after_its_duration(ratio):
     world, client = member()
@@ -214,6 +218,7 @@ def test_a_profile_estimates_heavy_traffic_and_stops_after_its_duration(ratio):
     assert profile(client) == result
 
 
+@pytest.mark.slow
 def test_many_long_keys_take_bounded_memory():
     client = World(hotkeys_sampling_percentage=100).client()
     client("HOTKEYS", "START", "METRICS", 1, "NET")

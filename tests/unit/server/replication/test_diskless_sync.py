@@ -256,6 +256,7 @@ def test_the_turn_budget_grows_with_client_input_up_to_a_limit() -> None:
     assert turn_budget(1 << 30, quiet_ms=0) == MAX_BYTES_PER_TURN
 
 
+@pytest.mark.slow
 def test_an_idle_turn_encodes_more_than_a_busy_one() -> None:
     primary = Primary(delay=0)
     primary.write(b"FLUSHALL")
@@ -275,6 +276,7 @@ def test_an_idle_turn_encodes_more_than_a_busy_one() -> None:
     assert idle > 3 * busy > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", [b"other", b"small"])
 def test_keys_written_early_count_against_the_turn_budget(*, changed: bytes) -> None:
     primary = Primary(delay=0)
@@ -295,6 +297,7 @@ def test_keys_written_early_count_against_the_turn_budget(*, changed: bytes) -> 
     assert iterator.keys_written - before == pytest.approx(10 * MIN_BYTES_PER_TURN / size, rel=0.05)
 
 
+@pytest.mark.slow
 def test_parts_after_the_first_are_batched() -> None:
     primary = Primary(delay=0)
     primary.write(b"FLUSHALL")

@@ -324,6 +324,7 @@ def test_an_escape_attempt_fails_and_leaves_the_node_intact(
     assert world.server.scripts.memory_bytes - memory_bytes < LEFT_BYTES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("script", BOMBS)
 def test_an_endless_script_can_be_killed(script: str) -> None:
     world = World(busy_reply_threshold=1)
@@ -375,6 +376,7 @@ def test_a_script_leaves_no_state_for_the_next(client: Client) -> None:
     assert client("EVAL", "return #KEYS + #ARGV", 0) == 0
 
 
+@pytest.mark.slow
 def test_memory_is_released_after_a_script_exhausts_it(client: Client) -> None:
     for _ in range(3):
         reply = client("EVAL", "local t = {} while true do t[#t + 1] = ('x'):rep(1e6) .. #t end", 0)

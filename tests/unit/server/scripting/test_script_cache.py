@@ -6,6 +6,8 @@ import sys
 from collections.abc import Callable
 from hashlib import sha1
 
+import pytest
+
 from shoal.node.server.scripting.script_cache import KEPT_FROM_EVAL
 from tests.unit.server.client import World, fields
 
@@ -35,6 +37,7 @@ def evict(ask: Ask) -> tuple[object, ...]:
     return before, kept(ask, range(8)), ask("EVALSHA", script(3)[1], 0)
 
 
+@pytest.mark.slow
 def test_the_least_recently_used_eval_scripts_are_evicted() -> None:
     world = World()
     before, after, answer = evict(world.client())
