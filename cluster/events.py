@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 class Tick:
     """Time has passed. Due at `machine.next_deadline()`, harmless at any other time."""
 
+    is_resting: bool = False
+    """Whether the driver is going to pass `is_resting` to `next_deadline`."""
+
 
 @dataclass(frozen=True, slots=True)
 class MessageReceived:

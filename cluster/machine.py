@@ -8,7 +8,7 @@ To drive it:
 
 - Load the dataset, create the machine, then step `Tick`. The first step of any kind resumes replication and
   saves a new node's identity. The first `Tick` opens the links.
-- Step `Tick` whenever `next_deadline()` is reached. Any step can move the deadline.
+- Step `Tick` whenever `next_deadline()` is reached. Any step can bring it forward to `timer_deadline()`.
 - If replication has progressed, step `ReplicationProgress` before the next tick or message.
 - If the node's health has changed, step `HealthChanged` before the next tick.
 - Step `WritesPaused` right after performing `PauseWrites`. Only then does the primary announce its final
@@ -88,6 +88,8 @@ from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import agreement, compaction, keepers
 
 CRON_MS = 100
+SWEEP_MS_PER_NODE = 10
+"""A sweep runs the periodic rules that examine every node. Its interval grows with its cost."""
 
 
 class ClusterMachine:
@@ -115,6 +117,7 @@ class ClusterMachine:
         self._fresh = saved is None
         self._started = False
         self._last_cron_ms = 0
+        self._last_sweep_ms = 0
         self._last_random_ping_ms = 0
         _apply_settings(self._context)
 
@@ -257,21 +260,38 @@ class ClusterMachine:
         """Whether all is well, so that the driver may rest (see rest.py)."""
         return rest.is_calm(self._context)
 
+    @property
+    def has_own_work(self) -> bool:
+        """Whether a rest must end at once. Unlike `is_calm`, this examines no other node."""
+        return rest.has_own_work(self._context)
+
     def next_deadline(self, *, is_resting: bool = False) -> int:
-        """When the next `Tick` is due. Unless the driver rests, this is at most `CRON_MS` away."""
+        """When the next `Tick` is due. This is at most `rest.longest_pause_ms` away, or else `CRON_MS`."""
         context = self._context
-        due: float = self._last_cron_ms + CRON_MS
-        if is_resting:
-            random_ping_ms = self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
-            until_ms = min(random_ping_ms, self._last_cron_ms + rest.longest_pause_ms(context))
-            due = max(due, rest.next_quiet_ping_ms(context, until_ms))
+        sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_resting)
+        random_ping_ms = self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
+        due = max(self._last_cron_ms + CRON_MS, min(sweep_ms, random_ping_ms))
         for node in context.view.nodes.values():
             if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
                 due = min(due, suspect_ms)
-        due = min(due, election.deadline_ms(context), context.manual.until_ms or inf)
+        return int(min(due, self.timer_deadline()))
+
+    def timer_deadline(self) -> float:
+        """When a protocol that this node is in, such as an election, needs a `Tick`.
+
+        Between ticks, a driver needs to watch only this. A new ping cannot time out before the next tick.
+        """
+        context = self._context
+        due = min(election.deadline_ms(context), context.manual.until_ms or inf)
         if context.announcement_pending:
             due = min(due, gossip.announcement_due_ms(context))
-        return int(due)
+        if rest.has_own_work(context):
+            due = min(due, self._last_cron_ms + CRON_MS)
+        return due
+
+    def _sweep_interval_ms(self, is_resting: bool) -> int:
+        longest_ms = rest.longest_pause_ms(self._context)
+        return longest_ms if is_resting else min(longest_ms, SWEEP_MS_PER_NODE * len(self.view.nodes))
 
     # Stepping
 
@@ -285,7 +305,7 @@ class ClusterMachine:
         cluster_state.notice_suspension(context, self._last_cron_ms or now_ms)
         match event:
             case Tick():
-                self._on_tick()
+                self._on_tick(event)
             case MessageReceived():
                 packets.receive(context, event)
             case ReplicationProgress():
@@ -398,14 +418,30 @@ class ClusterMachine:
         if context.topology_changed:
             context.emit(TopologyChanged())
 
-    def _on_tick(self) -> None:
+    def _on_tick(self, tick: Tick) -> None:
         context = self._context
         failure_detection.detect(context)
         manual_failover.expire(context)
         if context.now_ms - self._last_cron_ms < CRON_MS:
             return
-        data_age.count(context, context.now_ms - (self._last_cron_ms or context.now_ms))
         self._last_cron_ms = context.now_ms
+        if context.now_ms - self._last_random_ping_ms >= gossip.RANDOM_PING_EVERY_MS:
+            self._last_random_ping_ms = context.now_ms
+            gossip.ping_random_node(context)
+        interval_ms = self._sweep_interval_ms(tick.is_resting)
+        if tick.is_resting or context.now_ms - self._last_sweep_ms >= interval_ms:
+            self._sweep(interval_ms)
+        links.connect_missing(context)
+        handoffs.ping_uninformed(context)
+        manual_failover.announce(context)
+        reports.announce(context)
+        resignation.advance(context)
+
+    def _sweep(self, interval_ms: int) -> None:
+        """Run the periodic rules that examine every node. The next sweep follows after `interval_ms`."""
+        context = self._context
+        data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
+        self._last_sweep_ms = context.now_ms
         context.record_changes()
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
@@ -424,16 +460,8 @@ class ClusterMachine:
         rollouts.advance(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
-        links.connect_missing(context)
-        if context.now_ms - self._last_random_ping_ms >= gossip.RANDOM_PING_EVERY_MS:
-            self._last_random_ping_ms = context.now_ms
-            gossip.ping_random_node(context)
-        gossip.ping_quiet_nodes(context)
+        gossip.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))
         gossip.repeat_meet(context)
-        handoffs.ping_uninformed(context)
-        manual_failover.announce(context)
-        reports.announce(context)
-        resignation.advance(context)
         replica_migration.watch_orphans(context)
         replica_migration.migrate(context)
 
@@ -471,6 +499,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     if context.has_shard_data and context.view.awaits_copy:
         context.view.awaits_copy = False
         context.persist(fsync=True)
+    had_copy = context.primary_link_up and context.offset > 0
     context.offset = event.offset if context.has_shard_data else 0
     # The link may have come up and broken again since the last report.
     has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
@@ -480,6 +509,9 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
         data_age.record_sync(context)
     if event.primary_link_up and not context.primary_link_up:
         context.service.announced_offset = 0  # a new history may have begun
+    if event.primary_link_up and context.offset and not had_copy:
+        # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
+        context.announcement_pending = True
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
@@ -505,6 +537,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     for node in members:
         link = node.link
         if link is not None and link.connected and not node.handshake:
+            link.is_identified |= node.counts_absence and link.pongs > 0
             if node.light_header_publish and link.is_identified:
                 context.send(link, light)
             else:

@@ -1,7 +1,7 @@
 """Whether the cluster needs so little attention that a node may tick less often.
 
 The periodic rules repair links, retry conversations and watch what is broken. While all is well, only pings
-are left. Those, and the timeouts of failure detection, have deadlines of their own.
+are left. Each tick sends those that would fall due before the next. Timeouts have deadlines of their own.
 """
 
 from __future__ import annotations
@@ -19,24 +19,33 @@ TICKS_PER_TIMEOUT = 10
 
 
 def is_calm(context: Context) -> bool:
-    view, me, terms = context.view, context.myself, context.terms
-    if context.election.started_ms or context.manual.active or context.sentinel.request is not None:
-        return False
-    next_ballot_ms = max(context.voter_change.next_ballot_ms, context.keeper_change.next_ballot_ms)
-    if context.health is not Health.OK or context.now_ms < next_ballot_ms:
-        return False
-    if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
+    """Whether no rule has periodic work. This scans all nodes."""
+    view = context.view
+    if has_own_work(context) or (view.size and not view.state_ok):
         return False
     if context.seeking.calls or joining.is_seeking(context) or upkeep.has_work(context):
-        return False
-    if (view.size and not view.state_ok) or (me.is_replica and not context.is_in_sync):
-        return False
-    if terms is not None and (terms.waiting_since_ms or terms.is_recovering or not terms.has_directive):
         return False
     for node in view.nodes.values():
         if node.orphaned_since_ms or not (node.is_myself or _is_well(node, context.now_ms)):
             return False
     return True
+
+
+def has_own_work(context: Context) -> bool:
+    """Whether this node is in the middle of a protocol. This is cheap enough to ask after each packet."""
+    view = context.view
+    if context.election.started_ms or context.manual.active or context.sentinel.request is not None:
+        return True
+    next_ballot_ms = max(context.voter_change.next_ballot_ms, context.keeper_change.next_ballot_ms)
+    if context.health is not Health.OK or context.now_ms < next_ballot_ms:
+        return True
+    if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
+        return True
+    if context.must_redial or (context.myself.is_replica and not context.is_in_sync):
+        return True
+    if (terms := context.terms) is None:
+        return False
+    return bool(terms.waiting_since_ms) or terms.is_recovering or not terms.has_directive
 
 
 def _is_well(node: Node, now_ms: int) -> bool:
@@ -45,13 +54,6 @@ def _is_well(node: Node, now_ms: int) -> bool:
 
 
 def longest_pause_ms(context: Context) -> int:
-    return context.settings.node_timeout_ms // TICKS_PER_TIMEOUT
-
-
-def next_quiet_ping_ms(context: Context, until_ms: int) -> int:
-    """When `ping_quiet_nodes` has work, or `until_ms` if that is earlier."""
-    interval_ms = gossip.quiet_ms(context)
-    for node in context.view.nodes.values():
-        if not (node.is_myself or node.ping_sent_ms):
-            until_ms = min(until_ms, node.pong_received_ms + interval_ms + 1)
-    return until_ms
+    """The longest time between two sweeps, or between the ticks of a resting node."""
+    timeout_ms = min(context.settings.node_timeout_ms, 2 * gossip.quiet_ms(context))
+    return min(timeout_ms // TICKS_PER_TIMEOUT, gossip.RANDOM_PING_EVERY_MS)

@@ -80,7 +80,7 @@ def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
 
 def _is_ok(context: Context) -> bool:
     view = context.view
-    lost = [node for node in view.nodes.values() if (node.pfail or node.fail) and not node.is_early]
+    lost = [node for node in view.failing if not node.is_early]
     if not _reaches_majority(view, lost):
         if view.size:
             context.minority_seen_ms = context.now_ms

@@ -255,11 +255,8 @@ def _shard_rank(context: Context) -> int:
     """Count the failing shards that have a reachable replica and go before ours."""
     mine = context.myself.primary
     return sum(
-        node.owns_slots
-        and node.is_failing
-        and node.id < mine.id
-        and any(not r.is_failing for r in node.replicas)
-        for node in context.view.nodes.values()
+        node.owns_slots and node.id < mine.id and any(not r.is_failing for r in node.replicas)
+        for node in context.view.failing
         if mine is not None and node is not mine
     )
 

@@ -65,7 +65,7 @@ def suspect(context: Context, node: Node) -> None:
     """Mark `node` PFAIL."""
     context.log(Level.DEBUG, f"*** NODE {name_of(node)} possibly failing")
     context.record(changes.suspected(node.id))
-    node.pfail = True
+    context.view.set_failure(node, pfail=True)
     context.changed()
 
 
@@ -145,7 +145,7 @@ def receive_fail(context: Context, sender: Node, node_id: str) -> None:
 
 
 def _mark_failed(context: Context, node: Node) -> None:
-    node.pfail, node.fail = False, True
+    context.view.set_failure(node, fail=True)
     node.failed_at_ms = context.now_ms
     context.changed()
     context.persist()
@@ -203,6 +203,7 @@ def clear_after_promotion(context: Context, node: Node) -> None:
 
 def mark_recovered(context: Context, node: Node) -> None:
     context.record(changes.recovered(node.id))
-    node.fail = node.pfail = node.is_early = False
+    context.view.set_failure(node)
+    node.is_early = False
     context.changed()
     context.persist()

@@ -70,6 +70,7 @@ def carry_out(context: Context, plan: Plan) -> None:
     context.awaits_majority = bool(me.replicas)  # we may be so late that one of them has replaced us
     context.log(Level.NOTICE, f"Founded cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
     context.record_own(Kind.MEMBER, f"is a founder of cluster {plan.cluster_id}")
+    context.introduced.clear()  # the plan has told each founder of all others
     context.changed(announce=True)
 
 
@@ -78,7 +79,7 @@ def add_node(context: Context, seat: Seat) -> Node:
     node = Node(seat.id, context.now_ms, seat.ip, is_primary=True, noaddr=not seat.ip)
     links.learn_ports(context, node, seat.port, seat.bus_port, seat.secondary_port)
     context.view.add(node)
-    context.changed(announce=True)
+    context.introduce(node)
     context.persist(fsync=True)
     if seat.ip:
         links.connect(context, node)

@@ -7,6 +7,8 @@ other node's opinion of any third. PFAIL nodes are always included.
 
 from __future__ import annotations
 
+from itertools import islice
+
 from shoal.cluster.bus.messages import (
     Extensions,
     ForgottenNode,
@@ -29,7 +31,6 @@ from shoal.cluster.voters import keepers
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
 FRESH_MS = 2000
-FRESH_ENTRIES = 10
 ANNOUNCE_INTERVAL_MS = 50
 CLOCK_SKEW_MS = 500
 _NO_EXTENSIONS = Extensions()
@@ -136,11 +137,14 @@ def quiet_ms(context: Context) -> int:
     return context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
 
 
-def ping_quiet_nodes(context: Context) -> None:
-    """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time."""
+def ping_quiet_nodes(context: Context, lookahead_ms: int) -> None:
+    """Ping nodes whose last PONG is older than half the node timeout, to detect failures in time.
+
+    Pings that fall due within `lookahead_ms` are sent now too, so that they need no wake-up of their own.
+    """
     if context.view.awaiting_failover:  # the answer to a probe has only a few random addresses, so ask often
         ping_random_node(context)
-    interval = quiet_ms(context)
+    interval = quiet_ms(context) - lookahead_ms
     for node in context.view.others():
         if node.ping_sent_ms:
             _repeat_lost_ping(context, node)
@@ -178,14 +182,25 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
 
 
 def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
-    """Select a few random nodes, all PFAIL nodes, our primary if it has failed, and recently added nodes."""
-    nodes = [node for node in context.view.others() if node is not receiver and _is_gossip_candidate(node)]
-    wanted = max(3, len(context.view.nodes) // 10)
-    if len(nodes) <= wanted:
-        return nodes
-    fresh = [node for node in nodes if context.now_ms - node.created_ms < FRESH_MS][-FRESH_ENTRIES:]
-    failing = [node for node in nodes if node.pfail or (node.fail and node is context.myself.primary)]
-    return list(dict.fromkeys(context.rng.sample(nodes, wanted) + failing + fresh))
+    """Select a few random nodes, all PFAIL nodes, our primary if it has failed, and those we introduce.
+
+    The random nodes are a run that starts anywhere in the table. Each node is as likely to be in it as in a
+    sample, and the others need not be looked at.
+    """
+    view = context.view
+    nodes = list(view.nodes.values())
+    start = context.rng.randrange(len(nodes))
+    rotated = nodes[start:] + nodes[:start]
+    candidates = (node for node in rotated if node is not receiver and _is_gossip_candidate(node))
+    selected = dict.fromkeys(islice(candidates, max(3, len(nodes) // 10)))
+    while context.introduced and context.now_ms - context.introduced[0].created_ms >= FRESH_MS:
+        context.introduced.popleft()
+    urgent = [node for node in view.failing if node.pfail or node is context.myself.primary]
+    urgent += [node for node in context.introduced if view.nodes.get(node.id) is node]
+    for node in urgent:
+        if node is not receiver and _is_gossip_candidate(node):
+            selected[node] = None
+    return list(selected)
 
 
 def _is_gossip_candidate(node: Node) -> bool:
@@ -194,22 +209,20 @@ def _is_gossip_candidate(node: Node) -> bool:
     Otherwise it would never get FAIL. Nor would a replica that was down learn that it can take over.
     If we have joined since it failed, we know its replicas, but not its slots.
     """
-    is_known = not node.noaddr and (node.link is not None or node.slot_count > 0)
+    if node.handshake or node.is_myself:
+        return False
+    if not node.noaddr and (node.link is not None or node.slot_count > 0):
+        return True
     may_be_replaced = node.fail and (node.owns_slots or bool(node.replicas))
-    return not node.handshake and (is_known or node.pfail or may_be_replaced)
+    return node.pfail or may_be_replaced
 
 
 def _entry(context: Context, node: Node) -> GossipEntry:
     port, secondary_port = links.ports_of(context, node)
+    ping_sent = context.view.unix_ms(node.ping_sent_ms) // 1000
+    pong_received = context.view.unix_ms(node.pong_received_ms) // 1000
     return GossipEntry(
-        node=node.id,
-        ping_sent=context.view.unix_ms(node.ping_sent_ms) // 1000,
-        pong_received=context.view.unix_ms(node.pong_received_ms) // 1000,
-        ip=node.ip,
-        port=port,
-        bus_port=node.bus_port,
-        flags=node.flags,
-        secondary_port=secondary_port,
+        node.id, ping_sent, pong_received, node.ip, port, node.bus_port, node.flags, secondary_port
     )
 
 
@@ -258,6 +271,8 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
             _update_node(context, node, entry)
     _receive_names(context, sender, message)
     _receive_extensions(context, sender, message.extensions)
+    if sender.counts_absence and message.extensions.shard_id:
+        sender.knows_us = True  # Shoal sends no extensions to a stranger
     if sender.extensions_supported and not sender.has_our_extensions:
         # Until then it makes up our shard id. If it replaced us with that id, we would not follow it.
         send_ping(context, sender, MessageType.PONG)
@@ -279,7 +294,10 @@ def _may_need_our_vote(context: Context, entry: GossipEntry, header: Header) -> 
 
 
 def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
-    """Add a node that we first see in gossip, and connect to it."""
+    """Add a node that we first see in gossip, and connect to it.
+
+    Only the member that it joined through announces it. If all did, each join would cost n² packets.
+    """
     if is_forgotten(context, entry.node):
         context.forgotten_sent_to.get(entry.node, set()).discard(sender.id)
         return
@@ -292,7 +310,7 @@ def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
     data_age.doubt_unknown_node(context, node)
     if not node.noaddr:
         links.connect(context, node)
-    context.changed(announce=True)
+    context.changed()
     context.persist()
 
 

@@ -17,21 +17,40 @@ from shoal.cluster.state.view import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000
 STABLE_LINK_MS = 100
+REDIAL_MS_PER_PAIR = 3
+"""The pause before we dial a failing node again, for each pair of a member and a failing node."""
 
 
 def connect_missing(context: Context) -> None:
     """Open a link to every node that has an address and no link. One without an address times out."""
-    for node in context.view.others():
+    context.must_redial = False
+    for node in context.view.nodes.values():
+        if node.link is not None or node.is_myself:
+            continue
         if node.noaddr:
             node.ping_sent_ms = node.ping_sent_ms or context.now_ms
-        elif node.link is None and node.bus_port:
+        elif node.bus_port and _may_dial(context, node):
             connect(context, node)
+
+
+def _may_dial(context: Context, node: Node) -> bool:
+    """Rate-limit the connection attempts to failing nodes.
+
+    Every member dials every failing node, so the pause grows with the product of both numbers. In a small
+    cluster it is shorter than a tick. A node that restarts connects to us, which ends the pause.
+    """
+    view = context.view
+    if not node.is_failing or node.data_received_ms >= node.dialed_ms:
+        return True
+    pause_ms = REDIAL_MS_PER_PAIR * len(view.nodes) * len(view.failing)
+    return context.now_ms >= node.dialed_ms + min(pause_ms, context.settings.node_timeout_ms // 4)
 
 
 def connect(context: Context, node: Node) -> None:
     """Open a link. The node timeout runs from now, because the attempt may hang for minutes."""
     if not node.ping_sent_ms and not node.handshake:
         node.ping_sent_ms = context.now_ms
+    node.dialed_ms = context.now_ms
     node.link = dial(context, node.id, node.ip, node.bus_port)
     node.link.node = node
 
@@ -73,6 +92,8 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS
     if was_stable and not context.view.awaiting_failover:
         connect(context, node)
+    elif link.connected and not node.is_failing:
+        context.must_redial = True
 
 
 def close(context: Context, node: Node) -> None:
@@ -191,7 +212,7 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     node.is_replica = not node.is_primary
     node.data_received_ms = context.now_ms
     context.log(Level.DEBUG, f"Handshake with node {node.id} completed.")
-    context.changed(announce=True)
+    context.introduce(node)
     context.persist()
     return True
 

@@ -33,7 +33,16 @@ def observe_header(context: Context, sender: Node, header: Header) -> None:
         return
     if header.config_epoch > sender.config_epoch:
         sender.config_epoch = header.config_epoch
-        context.persist(fsync=True)
+        # Another shard's epoch decides nothing until it claims slots, and that claim is saved with it.
+        is_relevant = (
+            sender.owns_slots or bool(context.view.handoffs) or _may_be_in_our_shard(context, sender)
+        )
+        context.persist(fsync=is_relevant)
+
+
+def _may_be_in_our_shard(context: Context, node: Node) -> bool:
+    me = context.myself
+    return node.shard_primary is me.shard_primary or node.is_in_shard_of(me)
 
 
 def next_epoch(context: Context) -> int:

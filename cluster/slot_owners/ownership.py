@@ -13,7 +13,7 @@ from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
 from shoal.cluster.failover import cluster_state, data_age, failure_detection, manual_failover
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
-from shoal.cluster.slot_sets import bitmap_to_bits
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.shards import own_shard, successor_of
@@ -156,10 +156,11 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         never_left = handoffs.recorded_slots(context.view, *YIELDING)
         if handoffs.unannounced(context.view, won & ~never_left):
             data_age.record_missed_import(context)
+    needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
     context.changed()
-    context.persist(fsync=True)
+    context.persist(fsync=needs_fsync)
     if not lost:
         return
     if claimant.is_in_shard_of(me):
@@ -180,6 +181,17 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         if shard_primary.slot_count or not may_change_shard:
             return
     _follow_new_owner(context, successor or claimant)
+
+
+def _is_bootstrap_claim(context: Context, won: int) -> bool:
+    """Whether a claim takes only slots without an owner, and still leaves us unable to serve.
+
+    Nothing depends on such a claim yet, so to lose it in a crash is like losing its packet. The claim that
+    completes the coverage is saved durably, and with it all others. Otherwise a new cluster of n nodes would
+    need n² fsyncs of n lines each.
+    """
+    assigned = context.view.assigned_bits
+    return context.settings.require_full_coverage and not won & assigned and won | assigned != ALL_SLOTS
 
 
 def _follow_new_owner(context: Context, primary: Node) -> None:

@@ -7,6 +7,7 @@ sent after the save (see `persist`).
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import field
 from functools import cache
 from random import Random
@@ -40,6 +41,8 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
 from shoal.support.lazy_dataclasses import dataclass
 
+MAX_INTRODUCED = 256
+"""So many gossip entries fit into the packet size that a node accepts from a stranger."""
 _SAVE = PersistConfig(fsync=False)
 _TYPE_OF = {
     Fail: MessageType.FAIL,
@@ -211,7 +214,11 @@ class Context:
         self.has_seen_own_ip = False
         """Whether a connection has shown our address since startup."""
         self.announced_ms = 0
+        self.introduced: deque[Node] = deque(maxlen=MAX_INTRODUCED)
+        """The latest nodes that joined through this one. Our gossip names them while they are new."""
         self.last_link = 0
+        self.must_redial = False
+        """Whether the link to a node that is not failing has closed, and waits for a tick to replace it."""
 
         self.announcement_pending = False
         self.begin(0)
@@ -304,6 +311,11 @@ class Context:
         """Record a topology change. With `announce`, also broadcast it soon."""
         self.topology_changed = self._has_unrecorded_changes = True
         self.announcement_pending = self.announcement_pending or announce
+
+    def introduce(self, node: Node) -> None:
+        """Tell the cluster soon about a member that has joined through this node."""
+        self.introduced.append(node)
+        self.changed(announce=True)
 
     # Sending
 

@@ -20,6 +20,9 @@ def _members(view: ClusterView) -> Iterator[str]:
         yield "not exactly one node is myself"
     if view.myself.is_failing:
         yield "myself is marked as failing"
+    failing = [node.id for node in view.nodes.values() if node.is_failing]
+    if sorted(failing) != sorted(node.id for node in view.failing):
+        yield "the list of failing nodes is stale"
     for node_id, node in view.nodes.items():
         if node.id != node_id:
             yield f"node {node.id} is filed under {node_id}"

@@ -10,7 +10,7 @@ from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes four times as long to build, for each node in each save
 class SavedNode:
     """One line of nodes.conf. `primary` is an id; `slots` are inclusive ranges."""
 

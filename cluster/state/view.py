@@ -140,11 +140,13 @@ class Node:
     slot_bits: int = 0
     slot_count: int = 0
     bitmap: bytes = NO_SLOTS
+    cached_ranges: tuple[tuple[int, int], ...] | None = None
 
     ping_sent_ms: int = 0
     pong_received_ms: int = 0
     data_received_ms: int = 0
     meet_sent_ms: int = 0
+    dialed_ms: int = 0
     failed_at_ms: int = 0
     refused_ms: int = 0
     voted_about_ms: int = 0
@@ -236,7 +238,9 @@ class Node:
 
     def slot_ranges(self) -> tuple[tuple[int, int], ...]:
         """The slots this node owns as inclusive ranges."""
-        return ranges_of(self.slot_bits)
+        if self.cached_ranges is None:
+            self.cached_ranges = ranges_of(self.slot_bits)
+        return self.cached_ranges
 
 
 @cache
@@ -265,6 +269,8 @@ class ClusterView(Variables):
 
     myself: Final[Node]
     nodes: dict[str, Node] = field(default_factory=dict)
+    failing: list[Node] = field(default_factory=list)
+    """The nodes with PFAIL or FAIL, so that handling a packet needs no scan. `set_failure` maintains it."""
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
     assigned_bits: int = 0
     unclaimed_bits: int = 0
@@ -293,6 +299,7 @@ class ClusterView(Variables):
 
     def __post_init__(self) -> None:
         self.nodes.setdefault(self.myself.id, self.myself)
+        self.failing = [node for node in self.nodes.values() if node.is_failing]
 
     # Voters
 
@@ -353,6 +360,15 @@ class ClusterView(Variables):
             return any(other.has_joined_after(node, self.myself) for other in namesakes)
         return node.noaddr and bool(node.taken_by)
 
+    def set_failure(self, node: Node, *, pfail: bool = False, fail: bool = False) -> None:
+        """Set both failure flags of `node`."""
+        if node.is_failing:
+            self.failing.remove(node)
+        node.pfail = pfail
+        node.fail = fail
+        if node.is_failing:
+            self.failing.append(node)
+
     def count_voters(self) -> None:
         """Recompute `size`."""
         self.size = sum(node.owns_slots for node in self.nodes.values())
@@ -394,6 +410,7 @@ class ClusterView(Variables):
 
     def _refresh(self, node: Node) -> None:
         node.bitmap = bits_to_bitmap(node.slot_bits)
+        node.cached_ranges = None
         had_slots, node.slot_count = node.slot_count > 0, node.slot_bits.bit_count()
         if not (had_slots and node.slot_count):
             self.count_voters()
@@ -468,6 +485,8 @@ class ClusterView(Variables):
         """Remove `node` with its slots and its failure reports. The caller closes its links."""
         self.unassign(node.slot_bits)
         del self.nodes[node.id]
+        if node.is_failing:
+            self.failing.remove(node)
         for replica in node.replicas:
             replica.primary = None
         node.replicas.clear()

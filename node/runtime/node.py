@@ -240,7 +240,7 @@ class NodeRuntime:
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
-            self.cluster_driver.reschedule(cluster.machine.next_deadline(is_resting=self.rest.is_resting))
+            self.cluster_driver.reschedule(cluster.machine.timer_deadline())
 
     def _perform_all(self, effects: list[ServerEffect]) -> None:
         saves = self.config_saves

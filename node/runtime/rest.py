@@ -39,6 +39,8 @@ class Rest:
 
     def tick(self) -> None:
         self.was_disturbed |= self._server.needs_ticks or self._has_work()
+        if self._server.cluster is not None and not self.was_disturbed:
+            self.was_disturbed = not self._server.cluster.machine.is_calm
         self.update()
 
     def update(self) -> None:
@@ -47,7 +49,7 @@ class Rest:
         commands = server.statistics.commands - sum([entry.calls for entry in self._signs_of_life])
         clients = server.statistics.connections_received, len(server.sessions)
         counters = commands, server.keyspace.changes, *clients
-        is_calm = server.cluster is None or server.cluster.machine.is_calm
+        is_calm = server.cluster is None or not server.cluster.machine.has_own_work
         is_busy = self._turns_in(now_ms // 1000) > MAX_TURNS_PER_SECOND
         if counters != self._counters or self.was_disturbed or is_busy or not is_calm:
             self._counters, self._active_ms, self.was_disturbed = counters, now_ms, False

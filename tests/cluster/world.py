@@ -33,7 +33,7 @@ Kind = TypeVar("Kind", bound=fx.Effect)
 Sent = TypeVar("Sent", bound=Message)
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)  # hosts refer to each other, so a generated repr is exponential
 class Host:
     """One node: its state machine, and the disk and data that survive a restart."""
 

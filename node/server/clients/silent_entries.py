@@ -20,8 +20,8 @@ class SilentEntries:
         context, earlier = self._context, self.ids
         assert context.cluster is not None
         since_ms = context.keyspace.steady_ms - context.config.cluster_node_timeout
-        nodes = context.cluster.view.nodes.values()
-        self.ids = {node.id for node in nodes if node.is_failing and node.data_received_ms <= since_ms}
+        nodes = context.cluster.view.failing
+        self.ids = {node.id for node in nodes if node.data_received_ms <= since_ms}
         if new := self.ids - earlier:
             for session in [each for each in context.sessions.values() if each.entry_id in new]:
                 context.drop(session)

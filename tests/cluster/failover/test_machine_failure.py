@@ -81,7 +81,8 @@ def test_the_node_timeout_is_at_least_100_ms() -> None:
     stage = Stage(B)
     stage.machine.settings.node_timeout_ms = 1
     node = stage.view.nodes[A]
-    node.pfail, node.ping_sent_ms, node.data_received_ms = False, stage.now_ms, stage.now_ms
+    stage.view.set_failure(node)
+    node.ping_sent_ms = node.data_received_ms = stage.now_ms
     stage.wait(99)
     assert not node.pfail
     stage.wait(1)

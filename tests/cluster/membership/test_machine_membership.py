@@ -166,7 +166,7 @@ def test_gossip_cannot_make_a_replica_forget_its_primary() -> None:
 def test_gossip_includes_suspects_but_neither_sender_nor_receiver() -> None:
     stage = Stage(B)
     stage.now_ms += 5000
-    stage.view.nodes[D].pfail = True
+    stage.view.set_failure(stage.view.nodes[D], pfail=True)
     stage.receive(C, stage.ping(C))
     mentioned = {entry.node for entry in stage.sent(Ping)[0].gossip}
     assert D in mentioned and len(mentioned) >= 3 and not mentioned & {B, C}
@@ -260,11 +260,13 @@ def test_a_light_publish_goes_only_to_nodes_that_support_it_and_know_us() -> Non
     assert [message.header is None for message in stage.sent(Publish, to=D)] == [False]
 
 
-def test_a_shoal_node_gets_light_headers_before_it_has_shown_that_it_knows_us() -> None:
+@pytest.mark.parametrize("pongs", [0, 1])
+def test_a_shoal_node_gets_light_headers_before_it_has_shown_that_it_knows_us(pongs: int) -> None:
     stage = Stage(B)
     peer = stage.view.nodes[A]
     peer.knows_us, peer.light_header_publish, peer.counts_absence = False, True, True
-    for is_light in (False, True):
+    peer.link.pongs = pongs
+    for is_light in (pongs > 0, True):
         stage.step(ev.PublishToCluster([(b"news", b"hello")]))
         assert [message.header is None for message in stage.sent(Publish, to=A)] == [is_light]
 

@@ -66,8 +66,9 @@ def test_nodes_that_have_marked_each_other_as_failed_do_not_outbid_each_other_wi
     cluster, primary, replica = durable_cluster(1, cluster_node_timeout=15000)
     replica.cluster.dropped_message_type = MessageType.FAILOVER_AUTH_ACK
     primary.cluster.dropped_message_type = MessageType.PONG
-    for known in (replica.view.nodes[primary.id], primary.view.nodes[replica.id]):
-        known.fail, known.failed_at_ms = True, cluster.scheduler.now
+    for view, peer in ((replica.view, primary), (primary.view, replica)):
+        view.set_failure(view.nodes[peer.id], fail=True)
+        view.nodes[peer.id].failed_at_ms = cluster.scheduler.now
     cluster.run(1000)
     assert 1 < replica.view.promised_term.number < 5
 

@@ -1,0 +1,102 @@
+"""How the number of packets, saves, ticks and scans grows with the size of a cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster import effects as fx
+from shoal.cluster import events as ev
+from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.cluster.state.view import Node
+from tests.cluster.world import PORT, ClusterWorld, Host, has_converged, knows_all
+
+pytestmark = pytest.mark.slow
+
+TIMEOUT_MS = 15_000
+
+
+@pytest.fixture(params=[12, 36])
+def world(request) -> ClusterWorld:
+    world = ClusterWorld(node_timeout_ms=TIMEOUT_MS)
+    world.cluster(request.param // 2)
+    return world
+
+
+def settle(world: ClusterWorld) -> None:
+    world.run(3000)
+    for host in world.hosts:
+        host.log.clear()
+
+
+def count(hosts: list[Host], kind: type[fx.Effect]) -> int:
+    return sum(len(host.emitted(kind)) for host in hosts)
+
+
+def test_forming_takes_a_few_packets_per_link_and_a_few_fsyncs_per_node(world):
+    size = len(world.hosts)
+    assert count(world.hosts, fx.Send) < 4.5 * size**2
+    assert sum(host.log.count(fx.PersistConfig(fsync=True)) for host in world.hosts) < 20 * size
+
+
+def test_a_new_node_costs_a_few_packets_per_member(world):
+    settle(world)
+    newcomer = world.host()
+    newcomer.ask(ev.Meet(world.hosts[0].ip, PORT))
+    world.run(300)
+    assert all(knows_all(host) and has_converged(host, world.hosts) for host in world.hosts)
+    assert count(world.hosts, fx.Send) < 12 * len(world.hosts)
+
+
+def test_members_need_no_further_meet_to_prove_that_they_know_each_other(world):
+    world.run(100)
+    assert all(node.knows_us for host in world.hosts for node in host.view.others())
+
+
+def test_a_ping_examines_only_the_nodes_in_its_gossip_and_in_that_of_the_reply(world, monkeypatch):
+    settle(world)
+    sender, receiver = world.hosts[:2]
+    world.run(1000)
+    routine = sender.sent(Ping)[-1]
+    ping = Ping(MessageType.PING, routine.header, routine.gossip, routine.extensions)
+    event = ev.MessageReceived(receiver.sees(sender).inbound_link, ping, sender.ip, receiver.ip)
+    examined = set()
+
+    def examine(node, name):
+        examined.add(node)
+        return object.__getattribute__(node, name)
+
+    monkeypatch.setattr(Node, "__getattribute__", examine)
+    effects = receiver.machine.step(event, world.now_ms)
+    receiver.machine.timer_deadline()
+    assert [type(effect) for effect in effects] == [fx.Send]
+    assert len(examined) <= 2 * len(ping.gossip) + 3  # the sender, the receiver and its replica
+
+
+def test_ticks_get_rarer_as_their_cost_grows(world):
+    settle(world)
+    events = []
+    world.on_step = lambda host, event, effects: events.append(event)
+    world.run(5000)
+    per_node_and_second = events.count(ev.Tick()) / len(world.hosts) / 5
+    assert per_node_and_second <= 100 / len(world.hosts) + 1.2
+
+
+def test_dead_nodes_are_dialed_at_a_bounded_rate_and_at_once_when_they_return(world):
+    dead = world.hosts[-len(world.hosts) // 3 :]
+    for host in dead:
+        world.crash(host)
+    settle(world)
+    world.run(3000)
+    assert 0 < count(world.hosts, fx.Connect) / 3 < 333
+    world.restart(dead[0])
+    world.run(500)
+    assert all(host.sees(dead[0]).is_working for host in world.hosts if host.alive)
+
+
+def test_all_learn_at_once_that_a_replica_has_its_copy(world):
+    settle(world)
+    primary = world.hosts[0]
+    replica = world.find(primary.view.myself.replicas[0].id)
+    primary.write(0)
+    world.run(500)
+    assert all(host.sees(replica).replication_offset for host in world.hosts)
