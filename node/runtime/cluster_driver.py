@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from shoal.cluster.bus.messages import is_light_publish
+from shoal.cluster.effects import Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged
 from shoal.cluster.events import Event, MessageReceived, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, BusLink
@@ -13,10 +15,12 @@ from shoal.node.server.server import Server
 
 LATE_SECONDS = 0.1
 """A tick that is this late was delayed by a long command."""
+BATCHED_EFFECTS = frozenset({Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged})
+"""These may wait for the end of a batch. Any other, such as a change of role, affects the next step."""
 
 
 class ClusterDriver:
-    """Runs each cluster event as a turn of its own. Idle until cluster mode starts."""
+    """Runs cluster events in turns of their own. Idle until cluster mode starts."""
 
     def __init__(self, server: Server, finish_turn: Callable[[], None], system: System = SYSTEM) -> None:
         self.server = server
@@ -37,20 +41,26 @@ class ClusterDriver:
 
     def cluster_event(self, event: Event) -> None:
         """Step the state machine and perform its effects."""
-        assert self.server.cluster is not None
-        if self._unreachable_ids and isinstance(event, MessageReceived) and self._is_lost(event):
-            return
-        self._system.update_clocks(self.server.keyspace)
-        self.server.cluster.step(event)
-        self._finish_turn()
+        self.cluster_events((event,))
 
-    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
-        """Deliver Pub/Sub messages with a light header, all in one turn."""
-        assert self.server.cluster is not None
-        self._system.update_clocks(self.server.keyspace)
+    def cluster_events(self, events: Iterable[Event]) -> None:
+        """Step the state machine with each event, and perform all effects in their order.
+
+        No command runs in between, so the events share one save of nodes.conf and one update of the gates.
+        """
+        server = self.server
+        assert server.cluster is not None
         for event in events:
-            if not (self._unreachable_ids and self._is_lost(event)):
-                self.server.cluster.relay(event)
+            if self._unreachable_ids and isinstance(event, MessageReceived) and self._is_lost(event):
+                continue
+            self._system.update_clocks(server.keyspace)
+            queued = len(server.effects)
+            if isinstance(event, MessageReceived) and is_light_publish(event.message):
+                server.cluster.relay(event)
+            else:
+                server.cluster.step(event)
+            if not BATCHED_EFFECTS.issuperset(map(type, server.effects[queued:])):
+                self._finish_turn()
         self._finish_turn()
 
     def _is_lost(self, event: MessageReceived) -> bool:
@@ -87,8 +97,8 @@ class ClusterDriver:
     async def run_ticks(self, bus: Bus, saves: NodesFileSaves) -> None:
         """Tick the state machine at each of its deadlines.
 
-        After a long command, packets from other nodes are waiting in the sockets. They are read before the
-        tick. Otherwise a node that was busy would suspect all its peers of having failed.
+        After a long command or on an overloaded machine, packets are waiting in the sockets. They are read
+        before the tick. Otherwise a node that was busy would suspect all its peers of having failed.
         """
         cluster = self.server.cluster
         assert cluster is not None
@@ -102,7 +112,8 @@ class ClusterDriver:
             if seconds <= 0:
                 if seconds < -LATE_SECONDS:
                     await let_links_read(self._system)
-                self.cluster_event(Tick())
+                await bus.read_ready()
+                self.cluster_event(Tick(self.is_resting))
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 if self.is_resting:
                     self.on_resting_tick()
@@ -112,7 +123,7 @@ class ClusterDriver:
                 with self._system.move_on_after(seconds):
                     await self._deadline_moved.wait()
 
-    def reschedule(self, deadline_ms: int) -> None:
+    def reschedule(self, deadline_ms: float) -> None:
         """Bring the next tick forward if an event has made the deadline earlier."""
         if deadline_ms < self._next_tick_ms:
             self._deadline_moved.set()

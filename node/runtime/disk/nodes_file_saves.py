@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 MIN_INTERVAL_SECONDS = 0.05
 """The minimum time between saves that nothing waits for."""
+INTERVAL_SECONDS_PER_NODE = 0.005
+"""That time grows with the cost of a save."""
 RETRY_SECONDS = 0.5
 
 INDEPENDENT = (
@@ -70,12 +72,16 @@ class NodesFileSaves:
         self._saved = SavedIdentity.of(cluster.view) if is_saved else None
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
+        self._durable_version: int | None = None
+        """The `view_version` of the last save, if that was durable."""
         self._clock = clock
         self._not_before = 0.0
         cluster.save_now = self.save_now
 
     def ask(self, *, fsync: bool) -> None:
-        """Request a save."""
+        """Request a save, unless the one for an earlier step of the same batch has covered this step."""
+        if self._durable_version == self.cluster.view_version:
+            return
         self.is_due = True
         self.must_be_durable = self.must_be_durable or fsync
 
@@ -100,7 +106,7 @@ class NodesFileSaves:
 
     def save_now(self) -> str:
         """Save durably, for CLUSTER SAVECONFIG and shutdown. Returns the error, or an empty string."""
-        self.ask(fsync=True)
+        self.is_due = self.must_be_durable = True
         self._save()
         return self.cluster.save_error
 
@@ -136,8 +142,10 @@ class NodesFileSaves:
             self._not_before = self._clock() + RETRY_SECONDS
             self._failed(error.strerror or str(error) if isinstance(error, OSError) else str(error))
             return
-        self._not_before = self._clock() + MIN_INTERVAL_SECONDS
+        interval = max(MIN_INTERVAL_SECONDS, INTERVAL_SECONDS_PER_NODE * len(self.cluster.view.nodes))
+        self._not_before = self._clock() + interval
         if self.must_be_durable:
+            self._durable_version = self.cluster.view_version
             self._saved = SavedIdentity.of(self.cluster.view)
         self.is_due = self.must_be_durable = False
         if self.cluster.save_error:

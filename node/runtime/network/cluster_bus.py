@@ -3,6 +3,9 @@
 A link is a socket, a packet reader and a send buffer. The cluster state machine interprets the packets. A
 framing error closes the link; a malformed packet is dropped. No packet is read or sent before `BusGuard` has
 authenticated the link.
+
+Each link has a task that opens it, drains its send buffer and closes it. One more task reads all links, in
+batches. The packets of a batch share one turn, so a busy node does less work per packet than an idle one.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import errno
 import math
 import os
 import socket
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from threading import Lock
@@ -19,7 +23,7 @@ from typing import TYPE_CHECKING, Protocol
 import trio
 
 from shoal.cluster.bus.errors import FramingError
-from shoal.cluster.bus.messages import Message, is_light_publish
+from shoal.cluster.bus.messages import Message
 from shoal.cluster.bus.wire import MAX_PACKET_BYTES, PacketReader, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.events import Event, LinkClosed, LinkConnected, MessageReceived
@@ -27,11 +31,14 @@ from shoal.cluster.reports import LinkBuffer
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
+from shoal.node.runtime.network.without_epoll import READABLE, new_poller
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.link_secret import LinkSigner
 
-READ_SIZE = 256 * 1024
+READ_SIZE = 64 * 1024
+BATCH_BYTES = 128 * 1024
+"""After this much input, about 40 pings, the clients get a turn."""
 FIRST_PACKET_SECONDS = 5
 """A node introduces itself right after connecting. A link without a valid packet by then is closed."""
 INBOUND_KEEPALIVE_SECONDS = 60
@@ -51,8 +58,8 @@ class BusHandler(Protocol):
     def cluster_event(self, event: Event) -> None:
         """Step the cluster state machine and perform its effects."""
 
-    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
-        """`cluster_event` for consecutive messages that are `is_light_publish`."""
+    def cluster_events(self, events: Iterable[Event]) -> None:
+        """Handle a batch of events. Each must be handled before the next is taken from `events`."""
 
     def is_member(self, node_id: str) -> bool:
         """Whether the node with this id is known."""
@@ -67,6 +74,11 @@ class BusLink:
         self.socket: socket.socket | None = None
         """None until the link is connected and authenticated."""
         self.signer: LinkSigner | None = None
+        self.is_unknown = link_id < 0
+        """Whether this is an inbound link that has not carried a packet from a member yet."""
+        self.reader = PacketReader(UNKNOWN_PEER_PACKET_BYTES if self.is_unknown else MAX_PACKET_BYTES)
+        self.peer_ip = ""
+        self.local_ip = ""
         self.unsent = bytearray()
         self.cancel_scope = trio.CancelScope()
         self.writable = trio.Event()
@@ -90,7 +102,11 @@ class Bus:
         self._last_message: Message | None = None
         self._last_packet = b""
         self._unknown_peers = UnknownPeers(MAX_UNKNOWN_PEERS)
-        """Inbound links that have not carried a packet from a member yet."""
+        self._poller = new_poller()
+        self._polled: dict[int, BusLink] = {}
+        """The open links, by file descriptor."""
+        self._reading = trio.CancelScope()
+        """Ends the reading task, which runs while a link is open."""
         self._next_inbound = -1
         self._socket_lock = Lock()
         """Held while using a link's socket, because `send_heartbeat` runs in a thread."""
@@ -214,11 +230,26 @@ class Bus:
         return sock
 
     async def _run(self, link: BusLink, sock: socket.socket) -> None:
-        """Read and write until the peer disconnects or the link is cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._write, link, sock)
-            await self._read(link, sock)
-            nursery.cancel_scope.cancel()
+        """Have the link read, and write to it, until it is closed."""
+        try:
+            link.peer_ip = sock.getpeername()[0]
+            link.local_ip = sock.getsockname()[0]
+        except OSError:
+            return
+        if not self._polled:
+            self._reading = trio.CancelScope()
+            self.nursery.start_soon(self._read_links, self._reading)
+        fd = sock.fileno()
+        self._poller.register(fd, READABLE)
+        self._polled[fd] = link
+        try:
+            await self._write(link, sock)
+            await trio.sleep_forever()  # after an error in writing, the input that is left is still read
+        finally:
+            self._poller.unregister(fd)
+            del self._polled[fd]
+            if not self._polled:
+                self._reading.cancel()
 
     def _finish(self, link: BusLink) -> None:
         if link.socket is not None:
@@ -260,54 +291,6 @@ class Bus:
             del self.links[link.id]
             self.handler.cluster_event(LinkClosed(link.id, error, refused))
 
-    async def _read(self, link: BusLink, sock: socket.socket) -> None:
-        """Read packets until the link closes. Exceptions from the handler are not treated as link errors."""
-        reader = PacketReader()
-        is_unknown = link.id < 0
-        if is_unknown:
-            reader.max_packet_bytes = UNKNOWN_PEER_PACKET_BYTES
-        try:
-            peer_ip, local_ip = sock.getpeername()[0], sock.getsockname()[0]
-        except OSError:
-            return
-        while True:
-            await trio.lowlevel.wait_readable(sock)
-            try:
-                with self._socket_lock:
-                    data = sock.recv(UNKNOWN_PEER_READ_SIZE if is_unknown else READ_SIZE)
-                if not data or link.cancel_scope.cancel_called:
-                    return
-                if link.signer is not None:
-                    data = link.signer.verify(data)
-            except BlockingIOError:
-                continue
-            except (OSError, FramingError):
-                return
-            publishes: list[MessageReceived] = []
-            for message in _until_error(reader.decode(data), link):
-                link.cancel_scope.deadline = math.inf
-                event = MessageReceived(link.id, message, peer_ip, local_ip)
-                if is_light_publish(message):
-                    publishes.append(event)
-                    continue
-                self._deliver(publishes)
-                self.handler.cluster_event(event)
-                if is_unknown and self._is_from_member(message):
-                    is_unknown = False
-                    self._unknown_peers.discard(link.cancel_scope)
-                    reader.max_packet_bytes = MAX_PACKET_BYTES
-                if link.cancel_scope.cancel_called:
-                    return
-            self._deliver(publishes)
-
-    def _deliver(self, publishes: list[MessageReceived]) -> None:
-        if publishes:
-            self.handler.publishes_received(publishes)
-            publishes.clear()
-
-    def _is_from_member(self, message: Message) -> bool:
-        return message.header is not None and self.handler.is_member(message.header.sender)
-
     async def _write(self, link: BusLink, sock: socket.socket) -> None:
         """Drain the send buffer whenever the socket is writable."""
         while True:
@@ -324,9 +307,55 @@ class Bus:
                     return
                 del link.unsent[:sent]
 
+    # --- reading -----------------------------------------------------------------------------------
 
-def _until_error(messages: Iterator[Message], link: BusLink) -> Iterator[Message]:
-    try:
-        yield from messages
-    except FramingError:
-        link.close()
+    async def _read_links(self, scope: trio.CancelScope) -> None:
+        with scope:
+            while not scope.cancel_called:
+                await trio.lowlevel.wait_readable(self._poller.fileno())
+                await self.read_ready()
+
+    async def read_ready(self) -> None:
+        """Read once from every link that has input now. Other tasks run between the batches."""
+        ready = deque([self._polled[fd] for fd, _ in self._poller.poll(0)])
+        while ready:
+            self.handler.cluster_events(self._take_batch(ready))
+            if ready:
+                await trio.lowlevel.checkpoint()
+
+    def _take_batch(self, ready: deque[BusLink]) -> Iterator[MessageReceived]:
+        budget = BATCH_BYTES
+        while ready and budget > 0:
+            link = ready.popleft()
+            try:
+                data = self._receive(link)
+                budget -= len(data)
+                yield from self._decode(link, data)
+            except BlockingIOError:
+                pass
+            except (OSError, EOFError, FramingError):
+                link.close()
+
+    def _receive(self, link: BusLink) -> bytes:
+        """Return the link's next verified bytes. Raises EOFError if either side has closed it."""
+        assert link.socket is not None
+        with self._socket_lock:
+            data = link.socket.recv(UNKNOWN_PEER_READ_SIZE if link.is_unknown else READ_SIZE)
+        if not data or link.cancel_scope.cancel_called:
+            raise EOFError
+        return data if link.signer is None else link.signer.verify(data)
+
+    def _decode(self, link: BusLink, data: bytes) -> Iterator[MessageReceived]:
+        for message in link.reader.decode(data):
+            if link.is_unknown:
+                link.cancel_scope.deadline = math.inf
+            yield MessageReceived(link.id, message, link.peer_ip, link.local_ip)
+            if link.is_unknown and self._is_from_member(message):
+                link.is_unknown = False
+                link.reader.max_packet_bytes = MAX_PACKET_BYTES
+                self._unknown_peers.discard(link.cancel_scope)
+            if link.cancel_scope.cancel_called:
+                return
+
+    def _is_from_member(self, message: Message) -> bool:
+        return message.header is not None and self.handler.is_member(message.header.sender)

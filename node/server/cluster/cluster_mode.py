@@ -7,7 +7,8 @@ does.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from functools import cache, partial
 
 from shoal.cluster.effects import (
     AnswerAdmin,
@@ -55,7 +56,8 @@ from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
 from shoal.cluster.state.context import message_type
 from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.resp.replies import OK, CommandError, Reply, Status
+from shoal.node.resp.replies import OK, CommandError, Encodable, Reply, Status
+from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
@@ -145,6 +147,9 @@ class ClusterMode:
         self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
+        self.view_version = 0
+        """Grows with each step of the machine. What was derived from the view holds until it changes."""
+        self._reports: dict[Hashable, Reply] = {}
         self.save_error = ""
         """Why nodes.conf could not be saved the last time."""
         self.save_now: Callable[[], str] = lambda: ""
@@ -189,6 +194,13 @@ class ClusterMode:
         """What this node knows about its cluster."""
         return self.machine.view
 
+    def cached_report(self, key: Hashable, build: Callable[[ClusterView], Reply]) -> Reply:
+        """Return `build(view)`, encoded once per step. After a failover, all clients ask at once."""
+        if key not in self._reports:
+            report = build(self.view)
+            self._reports[key] = Encodable(cache(partial(encode, report)))
+        return self._reports[key]
+
     def step(self, event: Event) -> None:
         """Pass an event to the machine and queue its effects."""
         if self.dropped_message_type is not None and self._is_dropped(event):
@@ -219,6 +231,8 @@ class ClusterMode:
 
     def _step(self, event: Event) -> list[Effect]:
         self.has_stepped = self._is_topology_stale = True
+        self.view_version += 1
+        self._reports.clear()
         keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
         if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import count
 
 from shoal.cluster.bus.wire import PacketReader, decode, encode
@@ -19,11 +19,12 @@ class Bus:
         network: Network,
         host: str,
         run: Callable[[Callable[[], None]], None],
-        on_event: Callable[[Event], None],
+        on_events: Callable[[Iterable[Event]], None],
         secrets: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         self.secrets = secrets
-        self._network, self._host, self._run, self._on_event = network, host, run, on_event
+        self._network, self._host, self._run, self._on_events = network, host, run, on_events
+        self._unread: list[Event] = []
         self.links: dict[int, Socket] = {}
         self._inbound_ids = count(-1, -1)
 
@@ -58,9 +59,20 @@ class Bus:
         if socket := self.links.pop(effect.link, None):
             socket.close()
 
+    async def read_ready(self) -> None:
+        """Do nothing, because the events of a pause are reported before any task resumes."""
+
+    def _end_batch(self) -> None:
+        """Report the events that have arrived in this millisecond together."""
+        batch = self._unread
+        self._unread = []
+        self._run(lambda: self._on_events(event for event in batch if event.link in self.links))
+
     def _attach(self, link: int, socket: Socket) -> None:
         def report(event: Event) -> None:
-            self._run(lambda: link in self.links and self._on_event(event))
+            if not self._unread:
+                self._network.scheduler.after(0, self._end_batch)
+            self._unread.append(event)
 
         self.links[link] = socket
         socket.on_open = lambda: report(LinkConnected(link))

@@ -217,7 +217,7 @@ class _Runtime(ClusterNodeRuntime):
             node.network,
             node.host,
             process.run,
-            self.cluster_driver.cluster_event,
+            self.cluster_driver.cluster_events,
             lambda: server.config.cluster_secret,
         )
         server.config.on_change(["cluster-secret"], self.bus.drop_links)

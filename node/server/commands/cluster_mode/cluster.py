@@ -98,19 +98,25 @@ def _single_shard_info(server: Server) -> bytes:
 
 
 def cluster_nodes(session: ServerSession) -> Reply:
-    return Verbatim(reports.cluster_nodes(cluster_of(session).view, tls=session.client.is_tls))
+    tls = session.client.is_tls
+    return cluster_of(session).cached_report(
+        ("NODES", tls), lambda view: Verbatim(reports.cluster_nodes(view, tls=tls))
+    )
 
 
 def cluster_slots(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
-    return reports.cluster_slots(
-        cluster.view, cluster.settings.preferred_endpoint_type, tls=session.client.is_tls
+    endpoint_type = cluster.settings.preferred_endpoint_type
+    tls = session.client.is_tls
+    return cluster.cached_report(
+        ("SLOTS", tls), lambda view: reports.cluster_slots(view, endpoint_type, tls=tls)
     )
 
 
 def cluster_shards(session: ServerSession) -> Reply:
     cluster = cluster_of(session)
-    return reports.cluster_shards(cluster.view, cluster.settings.preferred_endpoint_type)
+    endpoint_type = cluster.settings.preferred_endpoint_type
+    return cluster.cached_report("SHARDS", lambda view: reports.cluster_shards(view, endpoint_type))
 
 
 def cluster_links(session: ServerSession) -> Reply:

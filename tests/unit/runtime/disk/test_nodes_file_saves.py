@@ -72,6 +72,7 @@ class NodeOnStage:
         """Advance a second and perform the effects. Returns the messages sent."""
         self.now += 1
         self.bus.sent.clear()
+        self.server.cluster.view_version += 1  # the stage has stepped the machine directly
         self.server.effects += [effect for effect in effects if not isinstance(effect, fx.AnswerAdmin)]
         self.node.perform_effects()
         return [message for message, _ in self.bus.sent]

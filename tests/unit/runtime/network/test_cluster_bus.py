@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 
 import pytest
 import trio
+import trio.testing
 
 from shoal.cluster.bus.messages import Header, NodeFlag, Publish
 from shoal.cluster.bus.wire import encode
@@ -30,7 +32,7 @@ class RecordingHandler:
     def cluster_event(self, event: Event) -> None:
         self.events.append(event)
 
-    def publishes_received(self, events: Iterable[MessageReceived]) -> None:
+    def cluster_events(self, events: Iterable[Event]) -> None:
         self.events += events
         self.turns += 1
 
@@ -140,7 +142,7 @@ async def test_publishes_that_arrive_together_share_a_turn_and_keep_their_order(
             light[0] + light[1],
             *packets[2:],
         ]
-        assert handler.turns == 2
+        assert handler.turns == 1
 
 
 async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
@@ -154,3 +156,21 @@ async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
                 bus.send(effect)
             assert replica.recv(1000) == encode(one) + encode(two)
             assert other.recv(1000) == encode(one)
+
+
+async def test_many_links_share_a_turn_but_a_flood_lets_other_tasks_run() -> None:
+    async with trio.open_nursery() as nursery:
+        handler = RecordingHandler()
+        bus = Bus(handler, nursery)
+        with ExitStack() as stack:
+            peers = [stack.enter_context(accept(bus)) for _ in range(30)]
+            await trio.testing.wait_all_tasks_blocked()
+            for peer in peers:
+                peer.sendall(from_node(MEMBER, 0))
+            await until(lambda: len(handler.events) == 30)
+            assert handler.turns < 5
+            for peer in peers:
+                peer.sendall(from_node(MEMBER, 0) * 10)
+            seen = set()
+            await until(lambda: seen.add(len(handler.events)) or len(handler.events) == 330)
+            assert len(seen - {30, 330}) >= 2
