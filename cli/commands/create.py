@@ -17,6 +17,7 @@ from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
+from shoal.cli.topology.progress import Progress
 from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
 from shoal.cli.topology.rejoin import (
     are_one_cluster,
@@ -63,14 +64,17 @@ async def run_create(
                 return 1
             started = time.monotonic()
             printer.step(f"Assigning slots and joining {count(len(addresses), 'node')}...")
-            await form_cluster(links, shards)
-        with trio.move_on_after(READY_TIMEOUT) as waiting:
-            await wait_until_ready(links)
+            await form_cluster(links, shards, Progress(printer))
+        progress = Progress(printer)
+        with progress.move_on_if_stalled(READY_TIMEOUT) as waiting:
+            await wait_until_ready(links, progress)
             if single_shard and (idle := await make_idle_primaries_replicas(links)):
                 printer.step(f"Waiting for {', '.join(map(str, idle))}, which joined without a role...")
-                await wait_until_ready(links)
+                await wait_until_ready(links, progress)
         for reason in await why_not_ready(addresses, credentials) if waiting.cancelled_caught else ():
-            printer.error(f"The cluster was not ready within {READY_TIMEOUT:g} seconds: {reason}")
+            printer.error(
+                f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}"
+            )
         seconds = time.monotonic() - started
     async with open_cluster(addresses[0], credentials) as cluster:
         health = check(cluster.view)

@@ -16,9 +16,10 @@ from shoal.cli.local.membership import Membership
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, Links, connected
-from shoal.cli.tasks import POLL_SECONDS, first_of, for_each
+from shoal.cli.tasks import first_of, for_each
 from shoal.cli.topology.creation import form_cluster, require_empty
 from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.readiness import wait_until_loaded, wait_until_ready, why_not_ready
 from shoal.cli.topology.slot_plans import plan_cluster
 
@@ -35,20 +36,26 @@ async def when_ready(
     is_whole = await _check_outsiders(members, credentials, printer)
     addresses = [Address(cluster.host, port) for port in members.ports]
     links: dict[Address, Client] = {}
+    progress = Progress(printer)
+    started: list[Address] = []
+
+    async def connect(address: Address) -> Client:
+        link = await _connect(cluster, address.port, credentials, cleanup)
+        started.append(address)
+        progress.update("nodes have started", len(started), len(addresses))
+        return link
 
     async def prepare() -> None:
-        opened = await for_each(
-            addresses, lambda address: _connect(cluster, address.port, credentials, cleanup)
-        )
+        opened = await for_each(addresses, connect)
         links.update(zip(addresses, opened, strict=True))
         await wait_until_loaded(links)
         if not (cluster.standalone or cluster.formed):
-            await _form(links, cluster)
+            await _form(links, cluster, progress)
         if is_whole and not cluster.standalone:
-            await wait_until_ready(links)
+            await wait_until_ready(links, progress)
 
     async def give_up() -> None:
-        await _until_stalled(addresses, credentials, printer)
+        await _until_stalled(addresses, credentials, printer, progress)
         raise CliError(
             f"the {cluster.kind} made no progress for {START_TIMEOUT:g} seconds; see shoal logs",
             await why_not_ready(addresses, credentials) if links else ["not all nodes accept connections"],
@@ -59,8 +66,10 @@ async def when_ready(
         yield links
 
 
-async def _until_stalled(addresses: Sequence[Address], credentials: Credentials, printer: Printer) -> None:
-    """Return when no node has loaded or copied data for `START_TIMEOUT`. Large datasets take longer."""
+async def _until_stalled(
+    addresses: Sequence[Address], credentials: Credentials, printer: Printer, progress: Progress
+) -> None:
+    """Return after `START_TIMEOUT` without progress. Loading or copying data counts as progress too."""
     furthest: Counter[tuple[Address, str]] = Counter()  # so a sync that keeps starting over is no progress
 
     async def has_advanced(address: Address) -> bool:
@@ -75,13 +84,15 @@ async def _until_stalled(addresses: Sequence[Address], credentials: Credentials,
                 furthest[address, name] = max(furthest[address, name], int(info[name][:20]))
         return info.get("loading") == "1" or furthest.total() > before
 
-    has_said, deadline = False, trio.current_time() + START_TIMEOUT
-    while trio.current_time() < deadline:
-        await trio.sleep(START_TIMEOUT / _PROGRESS_CHECKS)
-        if any(await for_each(addresses, has_advanced)):
-            if not has_said:
-                printer.step("Waiting for the nodes to load or copy their data")
-            has_said, deadline = True, trio.current_time() + START_TIMEOUT
+    has_said = False
+    with progress.move_on_if_stalled(START_TIMEOUT):
+        while True:
+            await trio.sleep(START_TIMEOUT / _PROGRESS_CHECKS)
+            if any(await for_each(addresses, has_advanced)):
+                if not has_said:
+                    printer.step("Waiting for the nodes to load or copy their data")
+                has_said = True
+                progress.restart_timeouts()
 
 
 async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
@@ -109,14 +120,14 @@ async def _connect(
         try:
             return await cleanup.enter_async_context(connected(Address(cluster.host, port), credentials))
         except ConnectionLostError:
-            await trio.sleep(POLL_SECONDS)
+            await pause_between_polls(len(cluster.addresses))
         except ReplyError as error:
             if error.code == "DENIED":
                 raise locked_out(cluster) from error
             raise
 
 
-async def _form(links: Links, cluster: LocalCluster) -> None:
+async def _form(links: Links, cluster: LocalCluster, progress: Progress) -> None:
     """Form the cluster. First reset the nodes of an interrupted attempt, which have no keys yet."""
     nodes = await for_each(list(links.values()), read_node)
     for node in nodes:
@@ -126,4 +137,4 @@ async def _form(links: Links, cluster: LocalCluster) -> None:
         if len(node.view) > 1 or node.line.ranges or node.line.config_epoch:
             await links[node.address].call("CLUSTER", "RESET", "HARD")
     await require_empty(list(links.values()))
-    await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas))
+    await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas), progress)

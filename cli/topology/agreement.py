@@ -30,10 +30,26 @@ class GossipNudger:
 
     def __init__(self) -> None:
         self._last: dict[tuple[Address, Address], float] = {}
+        self._stale: set[tuple[Address, Address]] = set()
+        """The pairs in the last call of `introduce_if_stuck`."""
 
     async def nudge(self, links: Links, views: Views) -> None:
         """Send one round of MEETs. Call this repeatedly until the nodes agree."""
         await self.introduce(links, views, find_stale_views(views))
+
+    async def introduce_if_stuck(
+        self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]
+    ) -> None:
+        """Introduce the pairs that were stale in the last poll too, unless the viewer awaits a PONG.
+
+        Each MEET costs a connection. Sent for news that is under way, they would slow a large cluster down.
+        """
+        ids = {address: _own_line(view).id for address, view in views.items()}
+        pinged = {(line.id, viewer) for viewer, view in views.items() for line in view if line.ping_sent_ms}
+        stale = {(subject, viewer) for subject, viewer in pairs if (ids[subject], viewer) not in pinged}
+        stuck = stale & self._stale
+        self._stale = stale
+        await self.introduce(links, views, [pair for pair in pairs if pair in stuck])
 
     async def introduce(self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]) -> None:
         """Make the subject of each pair send its header to the viewer."""
@@ -41,8 +57,7 @@ class GossipNudger:
         for subject, viewer in pairs:
             if subject != viewer and now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
                 self._last[subject, viewer] = now
-                line = next(line for line in views[viewer] if line.is_myself)
-                await links[subject].call(*meet_command(links[viewer], line))
+                await links[subject].call(*meet_command(links[viewer], _own_line(views[viewer])))
 
 
 def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:
@@ -56,13 +71,18 @@ def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:
 
 def find_stale_views(views: Views) -> list[tuple[Address, Address]]:
     """Return the (subject, viewer) pairs in which the viewer has the subject's slots or role wrong."""
-    pairs: list[tuple[Address, Address]] = []
-    for subject, own_view in views.items():
-        truth = next(line for line in own_view if line.is_myself)
-        for viewer, view in views.items():
-            if any(line.id == truth.id and _shape(line) != _shape(truth) for line in view):
-                pairs.append((subject, viewer))
-    return pairs
+    own_lines = {address: _own_line(view) for address, view in views.items()}
+    subjects = {line.id: address for address, line in own_lines.items()}
+    return [
+        (subject, viewer)
+        for viewer, view in views.items()
+        for line in view
+        if (subject := subjects.get(line.id)) is not None and _shape(line) != _shape(own_lines[subject])
+    ]
+
+
+def _own_line(view: Sequence[NodeEntry]) -> NodeEntry:
+    return next(line for line in view if line.is_myself)
 
 
 def _shape(line: NodeEntry) -> tuple[str, str, tuple[SlotRange, ...]]:

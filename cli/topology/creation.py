@@ -13,15 +13,21 @@ from shoal.cli.network.client import Client, Command, Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import (
     GossipNudger,
+    Views,
+    find_stale_views,
     meet_command,
     views_agree,
 )
 from shoal.cli.topology.discovery import expect_ok, expect_text, read_node
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 
 JOIN_TIMEOUT = 30.0
 _FULL_MESH_UP_TO = 32
+_SHOAL_FULL_MESH_UP_TO = 10
+"""A Shoal node announces each node that it meets, so more MEETs would only cause more broadcasts."""
 _REPEAT_MEET_SECONDS = 1.0
 _STANDALONE_ADVICE = (
     "Start a new, empty node with cluster-enabled yes. Leave a node that plain clients use as it is,",
@@ -48,7 +54,7 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
     return await for_each(links, inspect)
 
 
-async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
+async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress | None = None) -> None:
     """Join empty nodes into one cluster. Returns when all nodes agree on slots, roles and voters.
 
     A node that is in no shard, such as a witness, only joins.
@@ -58,14 +64,17 @@ async def form_cluster(links: Links, shards: Sequence[Shard]) -> None:
     await _assign_slots_and_epochs(links, shards, order)
     nodes = {address: await read_node(links[address]) for address in order}
     primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
-    with trio.move_on_after(JOIN_TIMEOUT) as deadline:
-        await for_each(order, lambda address: _introduce(links, nodes, address))
-        await for_each(order, lambda address: _join(links, nodes, address, primaries.get(address)))
-        await _wait_for_agreement(links, nodes)
+    progress = progress or Progress()
+    hubs = await _choose_hubs(links, list(nodes.values()))
+    with progress.move_on_if_stalled(JOIN_TIMEOUT) as deadline:
+        # One MEET per pair is usually enough.
+        await for_each(order, lambda address: _meet(links, address, hubs[: order.index(address)]))
+        await _wait_for_agreement(links, nodes, hubs, primaries, progress)
         await wait_for_voters(list(links.values()))
     if deadline.cancelled_caught:
         raise CliError(
-            f"the nodes did not join within {JOIN_TIMEOUT:g} seconds; can they reach each other's bus ports?"
+            f"the nodes did not join, and made no progress for {JOIN_TIMEOUT:g} seconds; "
+            "can they reach each other's bus ports?"
         )
 
 
@@ -96,16 +105,12 @@ async def _add_slots(link: Client, first: int, last: int) -> None:
     expect_ok(reply, f"assigning slots to {link.address}")
 
 
-def _partners(order: Sequence[Address], address: Address) -> Sequence[Address]:
-    """In a small cluster all pairs meet, to avoid waiting for gossip. Otherwise all meet the first node."""
-    return order if len(order) <= _FULL_MESH_UP_TO or address == order[0] else order[:1]
-
-
-async def _introduce(links: Links, nodes: Mapping[Address, LiveNode], address: Address) -> None:
-    """One MEET per pair is usually enough."""
-    order = list(nodes)
-    earlier = _partners(order, address)[: order.index(address)]
-    await _meet(links, address, [nodes[other] for other in earlier])
+async def _choose_hubs(links: Links, nodes: Sequence[LiveNode]) -> Sequence[LiveNode]:
+    """Return the nodes that all others meet. In a small cluster that is all, to avoid waiting for gossip."""
+    (info,) = await links[nodes[0].address].call_many([("INFO", "server")])
+    is_shoal = isinstance(info, bytes) and "shoal_version" in parse_info(expect_text(info))
+    limit = _SHOAL_FULL_MESH_UP_TO if is_shoal else _FULL_MESH_UP_TO
+    return nodes if len(nodes) <= limit else nodes[:1]
 
 
 async def _meet(links: Links, address: Address, others: Sequence[LiveNode]) -> None:
@@ -114,41 +119,50 @@ async def _meet(links: Links, address: Address, others: Sequence[LiveNode]) -> N
         expect_ok(reply, f"letting {address} meet the other nodes")
 
 
-async def _join(
-    links: Links, nodes: Mapping[Address, LiveNode], address: Address, primary_id: str | None
+async def _wait_for_agreement(
+    links: Links,
+    nodes: Mapping[Address, LiveNode],
+    hubs: Sequence[LiveNode],
+    primaries: Mapping[Address, str],
+    progress: Progress,
 ) -> None:
-    """Wait until a node knows its partners, and make it a replica as soon as it knows its primary.
-
-    Either side drops a handshake after the node timeout, so MEET is repeated.
-    """
-    link, met_at = links[address], trio.current_time()
-    unknown = [nodes[other] for other in _partners(list(nodes), address)]
-    while True:
-        known = {
-            line.id for line in parse_cluster_nodes(await _nodes_text(link)) if "handshake" not in line.flags
-        }
-        if primary_id is not None and primary_id in known:
-            await link.call("CLUSTER", "REPLICATE", primary_id)
-            primary_id = None
-        unknown = [node for node in unknown if node.id not in known]
-        if not unknown and primary_id is None:
-            return
-        if trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
-            met_at = trio.current_time()
-            await _meet(links, address, unknown)
-        await trio.sleep(POLL_SECONDS)
-
-
-async def _wait_for_agreement(links: Links, nodes: Mapping[Address, LiveNode]) -> None:
-    """Wait until all nodes know each other and report the same slot owners and roles."""
+    """Attach the replicas, and wait until all nodes report the same members, slot owners and roles."""
     nudger = GossipNudger()
+    met_at = trio.current_time()
     while True:
         texts = await for_each(list(links.values()), _nodes_text)
         views = dict(zip(links, (parse_cluster_nodes(text) for text in texts), strict=True))
-        if views_agree(list(views.values()), len(nodes)):
+        if primaries:
+            primaries = await _attach_replicas(links, views, primaries)
+        elif views_agree(list(views.values()), len(nodes)):
             return
-        await nudger.nudge(links, views)
-        await trio.sleep(POLL_SECONDS)
+        stale = find_stale_views(views)
+        known = sum(line.is_addressable and not line.is_myself for view in views.values() for line in view)
+        progress.update("bus links are up to date", known - len(stale), len(nodes) * (len(nodes) - 1))
+        if trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
+            await _repeat_meets(links, nodes, hubs, views)
+            met_at = trio.current_time()
+        await nudger.introduce_if_stuck(links, views, stale)
+        await pause_between_polls(len(nodes))
+
+
+async def _attach_replicas(
+    links: Links, views: Views, primaries: Mapping[Address, str]
+) -> dict[Address, str]:
+    """Send CLUSTER REPLICATE to each replica that knows its primary. Return the entries of the others."""
+    ready = [each for each in primaries if any(line.id == primaries[each] for line in views[each])]
+    await for_each(ready, lambda replica: links[replica].call("CLUSTER", "REPLICATE", primaries[replica]))
+    return {replica: primary for replica, primary in primaries.items() if replica not in ready}
+
+
+async def _repeat_meets(
+    links: Links, nodes: Mapping[Address, LiveNode], hubs: Sequence[LiveNode], views: Views
+) -> None:
+    """Repeat each MEET that had no effect, because either side drops a handshake after the node timeout."""
+    for address, view in views.items():
+        known = {line.id for line in view}
+        partners = nodes.values() if nodes[address] in hubs else hubs
+        await _meet(links, address, [node for node in partners if node.id not in known])
 
 
 def all_vote(nodes: Sequence[LiveNode]) -> bool:

@@ -13,6 +13,7 @@ from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import expect_list, expect_text, read_node
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT
 
@@ -47,18 +48,24 @@ def is_serving(state: Mapping[str, str]) -> bool:
     return accepts_commands(state) and follows
 
 
-async def wait_until(links: Links, good: Callable[[Mapping[str, str]], bool]) -> None:
+async def wait_until(
+    links: Links, good: Callable[[Mapping[str, str]], bool], progress: Progress | None = None
+) -> None:
     """Poll until every node's state satisfies `good`. The caller sets the timeout."""
+    ready: list[Client] = []
 
     async def wait(link: Client) -> None:
         while True:
             try:
                 if good(await read_state(link)):
-                    return
+                    break
             except ReplyError as error:
                 if error.code != "LOADING":
                     raise
-            await trio.sleep(POLL_SECONDS)
+            await pause_between_polls(len(links))
+        ready.append(link)
+        if progress is not None:
+            progress.update("nodes serve", len(ready), len(links))
 
     await for_each(list(links.values()), wait)
 
@@ -70,7 +77,7 @@ async def wait_until_loaded(links: Links) -> None:
             await trio.sleep(POLL_SECONDS)
 
 
-async def wait_until_ready(links: Links) -> None:
+async def wait_until_ready(links: Links, progress: Progress) -> None:
     """Wait until all nodes serve, each replica has its copy, and CLUSTER SLOTS lists it on every node.
 
     Before that, a failed primary is not replaced, and a new client knows only the primaries.
@@ -78,12 +85,14 @@ async def wait_until_ready(links: Links) -> None:
     """
     nudger = GossipNudger()
     while True:
-        await wait_until(links, is_serving)
+        await wait_until(links, is_serving, progress)
         nodes = await for_each(list(links.values()), read_node)
         if not (unlisted := await _find_unlisted(links, nodes)):
             break
-        await nudger.introduce(links, {node.address: node.view for node in nodes}, unlisted)
-        await trio.sleep(POLL_SECONDS)
+        behind = {viewer for _, viewer in unlisted}
+        progress.update("nodes list all replicas", len(links) - len(behind), len(links))
+        await nudger.introduce_if_stuck(links, {node.address: node.view for node in nodes}, unlisted)
+        await pause_between_polls(len(links))
     # Each nudge shows as a further node in CLUSTER NODES until it is answered.
     deadline = trio.current_time() + _HANDSHAKE_SECONDS
     while trio.current_time() < deadline and any(
