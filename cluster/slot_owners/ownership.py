@@ -287,7 +287,6 @@ def receive_role(context: Context, sender: Node, header: Header, shard_id: str |
         context.view.unassign(sender.slot_bits)
         sender.is_primary, sender.is_replica = False, True
         sender.migrate_to = False
-        context.view.count_voters()
         context.changed()
         context.persist()
     if primary is not None and primary is not sender and sender.primary is not primary:

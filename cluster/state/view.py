@@ -411,9 +411,9 @@ class ClusterView(Variables):
     def _refresh(self, node: Node) -> None:
         node.bitmap = bits_to_bitmap(node.slot_bits)
         node.cached_ranges = None
-        had_slots, node.slot_count = node.slot_count > 0, node.slot_bits.bit_count()
-        if not (had_slots and node.slot_count):
-            self.count_voters()
+        self.size -= node.owns_slots
+        node.slot_count = node.slot_bits.bit_count()
+        self.size += node.owns_slots
 
     # Open slots
 
@@ -460,10 +460,10 @@ class ClusterView(Variables):
     def make_replica(self, node: Node, primary: Node) -> None:
         """Make `node` a replica of `primary`. The caller must have unassigned its slots."""
         self._detach(node)
+        self.size -= node.owns_slots
         node.is_primary, node.is_replica, node.primary = False, True, primary
         primary.replicas.append(node)
         primary.migrate_to = True
-        self.count_voters()
 
     def _detach(self, node: Node) -> None:
         if node.primary is not None:
