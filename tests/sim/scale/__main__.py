@@ -20,20 +20,21 @@ def main() -> int:
         parser.error("--nodes must be even and at least 6")
     gc.disable()  # the views are millions of objects, and none becomes garbage
     figures = measure(options.nodes, options.node_timeout, options.seed)
-    print(f"| {options.nodes} nodes | All see FAIL | All know the successor | Sent per node | Busiest node |")
-    print("|---|---|---|---|---|")
+    columns = "All see FAIL | All know the successor | Sent per node | Busiest node | Of a core"
+    print(f"| {options.nodes} nodes | {columns} |")
+    print("|---|---|---|---|---|---|")
     print(f"| At rest | | | {rates(figures.at_rest)} |")
     for title, failure in (("is killed", figures.killed), ("goes silent", figures.silent)):
         times = f"{failure.known_ms / 1000:.2f} s | {failure.replaced_ms / 1000:.2f} s"
         print(f"| A primary {title} | {times} | {rates(failure.traffic)} |")
     print(
-        f"| Redis's formula | | | {redis_formula(options.nodes, options.node_timeout) / 1000:,.0f} kB/s | |"
+        f"| Redis's formula | | | {redis_formula(options.nodes, options.node_timeout) / 1000:,.0f} kB/s | | |"
     )
     return int(figures.killed.known_ms > TARGET_MS)
 
 
 def rates(traffic: Traffic) -> str:
-    return " | ".join(f"{rate / 1000:,.0f} kB/s" for rate in traffic)
+    return f"{traffic.mean / 1000:,.0f} kB/s | {traffic.busiest / 1000:,.0f} kB/s | {traffic.utilization:.1%}"
 
 
 if __name__ == "__main__":

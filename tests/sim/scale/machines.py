@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from dataclasses import replace
 from functools import partial
+from math import inf
 from random import Random
 
 from shoal.cluster.bus.messages import Message, NodeFlag, Ping
@@ -16,6 +17,7 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.cluster.state.view import Link
+from tests.sim.scale.costs import step_ms
 from tests.sim.scheduler import Scheduler
 
 PORT, BUS_PORT = 6379, 16379
@@ -43,6 +45,9 @@ class Host:
         self.id, self.ip = self.view.myself.id, self.view.myself.ip
         self.is_alive, self.refuses = True, False
         self.tick_ms = 0
+        self.inbox: deque[Event] = deque()
+        """The events that wait until the host is no longer busy."""
+        self.busy_until_ms = 0.0
 
 
 class Machines:
@@ -52,6 +57,7 @@ class Machines:
         self.rng, self.scheduler = Random(seed), Scheduler()
         self.scheduler.now = START_MS
         self.sent_bytes: Counter[Host] = Counter()
+        self.busy_ms: Counter[Host] = Counter()
         self._sizes: dict[tuple[int, bool], int] = {}
         settings = ClusterSettings(node_timeout_ms=node_timeout_ms, tcp_port=PORT, bus_port=BUS_PORT)
         members = [node for shard in range(shards) for node in self._shard(shard, shards)]
@@ -81,7 +87,7 @@ class Machines:
                 node.pong_received_ms = node.data_received_ms = START_MS - age_ms
         host.machine._context.last_link = len(members)
         progress = ReplicationProgress(OFFSET, myself.primary is not None, START_MS)
-        self.scheduler.after(self.rng.randrange(100), partial(self._step, host, progress))
+        self.scheduler.after(self.rng.randrange(1000), partial(self._receive, host, progress))
         return host
 
     @property
@@ -99,11 +105,27 @@ class Machines:
             if host.view.myself.shard_primary.id == victim.id:
                 self._deliver(victim, host, ReplicationProgress(OFFSET, False, self.scheduler.now))
 
+    def _receive(self, host: Host, event: Event) -> None:
+        host.inbox.append(event)
+        if len(host.inbox) == 1:
+            self._work(host)
+
+    def _work(self, host: Host) -> None:
+        """Handle the events that can start in this millisecond."""
+        while host.inbox and host.busy_until_ms < self.scheduler.now + 1:
+            self._step(host, host.inbox.popleft())
+        if host.inbox:
+            self.scheduler.at(int(host.busy_until_ms), partial(self._work, host))
+
     def _step(self, host: Host, event: Event) -> None:
         if not host.is_alive:
             return
         now = self.scheduler.now
-        for effect in host.machine.step(event, now):
+        effects = host.machine.step(event, now)
+        cost_ms = step_ms(event, effects, len(self.hosts))
+        host.busy_until_ms = max(host.busy_until_ms, now) + cost_ms
+        self.busy_ms[host] += cost_ms
+        for effect in effects:
             match effect:
                 case Send(link, message):
                     self.sent_bytes[host] += self._size(message)
@@ -114,20 +136,22 @@ class Machines:
                     assert not peer.is_alive, "a link between running nodes was closed"
                     if peer.refuses:
                         self._deliver(peer, host, LinkClosed(link, refused=True), trips=2)
-        due_ms = max(host.machine.next_deadline(), now + 1)
-        if not host.tick_ms or due_ms < host.tick_ms:
+        needs_scan = isinstance(event, Tick | ReplicationProgress)
+        due_ms = max(host.machine.next_deadline() if needs_scan else host.machine.timer_deadline(), now + 1)
+        if due_ms < (host.tick_ms or inf):
             host.tick_ms = due_ms
             self.scheduler.at(due_ms, partial(self._tick, host))
 
     def _tick(self, host: Host) -> None:
         if host.tick_ms == self.scheduler.now:
             host.tick_ms = 0
-            self._step(host, Tick())
+            self._receive(host, Tick())
 
     def _deliver(self, sender: Host, receiver: Host, event: Event, trips: int = 1) -> None:
-        """Each pair of hosts has a fixed delay, which keeps its packets in order."""
+        """Send at the end of the step. Each pair has a fixed delay, which keeps its packets in order."""
         delay_ms = 1 + (sender.number + receiver.number) % MAX_DELAY_MS
-        self.scheduler.after(trips * delay_ms, partial(self._step, receiver, event))
+        sent_ms = max(self.scheduler.now, int(sender.busy_until_ms))
+        self.scheduler.at(sent_ms + trips * delay_ms, partial(self._receive, receiver, event))
 
     def _size(self, message: Message) -> int:
         """The bytes on the wire. Encoding is slow, so each shape of a ping is encoded only once."""

@@ -17,6 +17,8 @@ class Traffic(NamedTuple):
 
     mean: float
     busiest: float
+    utilization: float
+    """The share of its time in which the average node is busy."""
 
 
 class Failure(NamedTuple):
@@ -50,6 +52,7 @@ def measure(nodes: int, node_timeout_ms: int, seed: int) -> Figures:
     machines.run(node_timeout_ms // 3)
     silent.is_alive = False
     machines.sent_bytes.clear()
+    machines.busy_ms.clear()
     machines.run(node_timeout_ms)
     at_rest = _take_traffic(machines, node_timeout_ms)
     after_silence = _watch(machines, silent, node_timeout_ms)
@@ -78,4 +81,5 @@ def _watch(machines: Machines, victim: Host, elapsed_ms: int) -> Failure:
 
 def _take_traffic(machines: Machines, duration_ms: int) -> Traffic:
     rates = [machines.sent_bytes.pop(host, 0) * 1000 / duration_ms for host in machines.alive]
-    return Traffic(sum(rates) / len(rates), max(rates))
+    busy_ms = sum(machines.busy_ms.pop(host, 0) for host in machines.alive)
+    return Traffic(sum(rates) / len(rates), max(rates), busy_ms / duration_ms / len(rates))
