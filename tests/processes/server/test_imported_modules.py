@@ -37,7 +37,7 @@ def test_a_standalone_node_imports_no_cluster_mode_and_lua_only_for_a_script(tmp
         for command in ("SET key value", "INFO everything", "COMMAND DOCS", "FUNCTION LIST", "SAVE"):
             node.ask(*command.split())
         before = imported(node)
-        assert not before & {*CLUSTER_MODE, "lupa", "numpy"}
+        assert not before & {*CLUSTER_MODE, "shoal.node.server.plain.merges", "lupa", "numpy"}
 
         assert node.ask("EVAL", "return redis.call('GET', 'key')", 0) == "value"
         assert "lupa" in imported(node)
