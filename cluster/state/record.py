@@ -28,6 +28,8 @@ from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_
 MODULE_ID = int.from_bytes(b"ShoalRec")
 CACHED_MOVES = 1024
 """Each save and each packet has all moves, and at most a few are new."""
+CACHED_ENTRIES = 512
+"""Likewise for the shards."""
 CACHED_COPIES = 4
 """While a change spreads, the peers send only a few different copies."""
 
@@ -128,10 +130,7 @@ class Record(NamedTuple):
 
     def __str__(self) -> str:
         """The ballot's id comes last, so that a text that was cut short is invalid."""
-        shards = ",".join(
-            f"{shard}/{term}/{position[0]}/{position[1]}/{format_ids(members)}"
-            for shard, (term, position, members) in sorted(self.shards.items())
-        )
+        shards = ",".join(map(_format_entry, sorted(self.shards.items())))
         moves = self.moves if isinstance(self.moves, _Moves) else _Moves(self.moves)
         return f"{shards};{moves.text};{self.epoch};{self.keepers};{self.ballot}"
 
@@ -176,6 +175,13 @@ def _parts(text: str, separator: str, count: int) -> list[str]:
     return parts[:count]
 
 
+@lru_cache(CACHED_ENTRIES)
+def _format_entry(item: tuple[str, ShardEntry]) -> str:
+    shard, (term, position, members) = item
+    return f"{shard}/{term}/{position[0]}/{position[1]}/{format_ids(members)}"
+
+
+@lru_cache(CACHED_ENTRIES)
 def _parse_entry(text: str) -> tuple[str, ShardEntry]:
     shard, term, marker_term, sequence, members = _parts(text, "/", 5)
     position = parse_term(marker_term), parse_number(sequence)
