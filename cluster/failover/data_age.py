@@ -46,7 +46,7 @@ def _limit_ms(context: Context) -> int:
 
 
 def count(context: Context, elapsed_ms: int) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     step_ms = min(elapsed_ms, max(context.settings.node_timeout_ms, MAXIMUM_STEP_MS))
     nodes, absent = context.view.nodes.values(), []
     for node in nodes:

@@ -149,7 +149,7 @@ def peers(context: Context) -> dict[Seed, Peer]:
 
 
 def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
-    """Call exactly these addresses. Runs in each tick."""
+    """Call exactly these addresses. Runs in each sweep."""
     calls, now_ms = context.seeking.calls, context.now_ms
     for address in sorted(calls.keys() - wanted):
         _hang_up(context, calls.pop(address))

@@ -18,7 +18,7 @@ from shoal.cluster.state.upkeep import Status
 
 
 def advance(context: Context, node_id: str) -> None:
-    """Runs in each tick, with the node that the next step removes, or an empty string."""
+    """Runs in each sweep, with the node that the next step removes, or an empty string."""
     me = context.myself
     behind = [
         node

@@ -10,7 +10,7 @@ from shoal.cluster.state.history import Kind, Note
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick, before the step. The warning stays for the drain: keys may be gone already."""
+    """Runs in each sweep, before the step. The warning stays for the drain: keys may be gone already."""
     state, seen = context.upkeep, context.upkeep.planned_for
     if not isinstance(seen, Inventory):
         return

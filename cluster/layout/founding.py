@@ -78,7 +78,7 @@ def follow(context: Context, cluster_id: str) -> bool:
 
 
 def advance(context: Context) -> set[Seed]:
-    """Runs in each tick of an empty node. Returns the addresses to call.
+    """Runs in each sweep of an empty node. Returns the addresses to call.
 
     A node that leaves the founding to one with a smaller id calls only that one, and so stays a candidate.
     """

@@ -44,7 +44,7 @@ def is_seeking(context: Context) -> bool:
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     view, state, standing = context.view, context.seeking, calls.standing(context)
     if standing is Standing.EMPTY:
         wanted = founding.advance(context)

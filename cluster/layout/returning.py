@@ -63,7 +63,7 @@ def is_forgotten(context: Context) -> bool:
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick. The node is complete again when it has caught up with its primary (see terms.py)."""
+    """Runs in each sweep. The node is complete again once it catches up with its primary (see terms.py)."""
     state = context.upkeep
     was_returning = state.is_returning
     if has_lost_slots_open(context):

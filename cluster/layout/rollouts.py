@@ -24,7 +24,7 @@ from shoal.cluster.voters import keepers, selection
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     if calls.is_alone(context.view) or context.upkeep.is_returning:
         context.service.is_new = True
     elif context.service.is_new and not why_wait(context):

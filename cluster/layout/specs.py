@@ -46,7 +46,7 @@ def on_set(context: Context, layout: Layout) -> None:
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     view, layout, new = context.view, context.settings.layout, context.seeking.new_directive
     if view.spec is None:
         if layout is not None and (new or context.myself.owns_slots):

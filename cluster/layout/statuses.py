@@ -129,7 +129,7 @@ def _relied_on(context: Context) -> set[str]:
 
 
 def announce(context: Context, status: Status) -> None:
-    """Runs in each tick. A node drops a status while it does not know the sender, and so asks later."""
+    """Runs in each sweep. A node drops a status while it does not know the sender, and so asks later."""
     for node in context.view.others():
         if _heard(context, node) is None:
             exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=REPEAT_MS)
@@ -138,7 +138,7 @@ def announce(context: Context, status: Status) -> None:
 
 
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
-    """The next tick answers a question."""
+    """The next sweep answers a question."""
     with suppress(ValueError):
         link.status = Status.decode(message.payload)
     if message.kind == QUESTION and sender.link is not None:

@@ -36,7 +36,7 @@ REPORT_AFTER_MS = 2000
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     view, state = context.view, context.upkeep
     if view.spec is None or calls.is_alone(view) or view.awaiting_failover:
         state.plan, state.planned_for = LayoutPlan(), None

@@ -220,7 +220,7 @@ def reset(context: Context) -> None:
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     view = context.view
     if view.was_reset and any(not node.handshake for node in view.others()):
         view.was_reset = False

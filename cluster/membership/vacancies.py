@@ -30,7 +30,7 @@ NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
 
 
 def advance(context: Context) -> None:
-    """Runs in each tick."""
+    """Runs in each sweep."""
     view = context.view
     for node_id, vacancy in list(context.replacing.vacancies.items()):
         node = view.nodes.get(node_id)

@@ -51,7 +51,7 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
 
 
 def advance(context: Context) -> None:
-    """Change the list if that is our job, and tell the others. Runs in each tick and after each status."""
+    """Change the list if that is our job, and tell the others. Runs in each sweep and after each status."""
     if not context.takes_part_in_voting or context.view.awaiting_failover:
         return
     if selection.is_in_charge(context):

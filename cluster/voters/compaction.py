@@ -31,7 +31,7 @@ _MAY_CLAIM = (*YIELDING, Stage.ACCEPTED)
 
 
 def advance(context: Context) -> None:
-    """Report our watermark, or as the coordinator raise the floor. Runs in each tick."""
+    """Report our watermark, or as the coordinator raise the floor. Runs in each sweep."""
     view = context.view
     if len(view.record.moves) <= MAX_MOVES or view.awaiting_failover:
         return

@@ -172,7 +172,7 @@ def _digest(record: Record) -> str:
 
 
 def spread(context: Context) -> None:
-    """Runs in each tick. Most nodes have a change from elsewhere by now, so a digest comes first."""
+    """Runs in each sweep. Most nodes have a change from elsewhere by now, so a digest comes first."""
     view, count, digest = context.view, 0, ""
     for node in filter(partial(listens, view), view.others()) if view.spec is not None else ():
         told = exchange.last_told(node, MODULE_ID)
@@ -190,7 +190,7 @@ def listens(view: ClusterView, node: Node) -> bool:
 
 
 def follow_voters(context: Context) -> None:
-    """Change the keepers if that is our job. Runs in each tick, and when a record or the topology changes."""
+    """Change the keepers if that is our job. Runs in each sweep, and when the record or topology changes."""
     view, change = context.view, context.keeper_change
     if view.spec is None or view.awaiting_failover:
         return

@@ -27,6 +27,7 @@ from redis.exceptions import RedisClusterException, RedisError
 
 from tests.bench.large_cluster import poll
 from tests.bench.servers import info
+from tests.processes.fleet import SECRET
 from tests.processes.launcher import TOOL
 from tests.processes.nodes import HOST, ask
 
@@ -48,6 +49,7 @@ def main() -> int:
     if options.all_features:
         settings += ["--durable", "--plain", "--plain-port", options.port - 1000]
         settings += ["--", "--cluster-layout", shards, 1, "--cluster-shared-state", "yes"]
+        settings += ["--cluster-secret", SECRET]
     else:
         settings += ["--", "--appendonly", "no", "--save", "3600 1"]
     print(f"| {options.nodes} nodes | Seconds |\n|---|--:|")
