@@ -13,7 +13,7 @@ from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
 from shoal.cluster.failover import cluster_state, data_age, failure_detection, manual_failover
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
-from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.shards import own_shard, successor_of
@@ -157,6 +157,8 @@ def reassign_slots(context: Context, claimant: Node, won: int) -> None:
         if handoffs.unannounced(context.view, won & ~never_left):
             data_age.record_missed_import(context)
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
+    if _may_save_release_later(context, claimant, won):
+        needs_fsync = False
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
     context.changed()
@@ -192,6 +194,27 @@ def _is_bootstrap_claim(context: Context, won: int) -> bool:
     """
     assigned = context.view.assigned_bits
     return context.settings.require_full_coverage and not won & assigned and won | assigned != ALL_SLOTS
+
+
+def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
+    """Whether a claim only ends key-by-key moves out of our shard, and a crash may forget that.
+
+    How it arises: a tool moves thousands of slots, and waits for the source after each.
+    Why it matters: a durable save takes longer than all other steps of such a move.
+    The rule: the save may wait if the target outranks us, and our data reaches the disk only in snapshots.
+    Why it is safe: nodes.conf is durable before the next snapshot is, and before we take another epoch. So a
+    crash returns us to a time when we still had the slots and their keys, with a claim that the target beats.
+    """
+    view = context.view
+    source = context.myself.shard_primary
+    if context.settings.has_aof or context.terms is not None or claimant.is_in_shard_of(source):
+        return False
+    if claimant.config_epoch <= source.config_epoch or not source.slot_bits & ~won:
+        return False
+    return all(
+        view.migrating.get(slot) is claimant and not context.dataset.count_keys_in_slot(slot)
+        for slot in slots_of(won)
+    )
 
 
 def _follow_new_owner(context: Context, primary: Node) -> None:

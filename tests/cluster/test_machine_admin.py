@@ -216,6 +216,20 @@ def test_the_source_keeps_a_slot_until_the_target_claims_it() -> None:
     assert not stage.view.migrating
 
 
+@pytest.mark.parametrize(
+    ("target_epoch", "keys", "needs_fsync"), [(9, {}, False), (9, {5461: 1}, True), (1, {}, True)]
+)
+def test_a_release_is_saved_lazily_only_if_the_slot_is_empty_and_the_target_outranks_us(
+    target_epoch: int, keys: dict[int, int], needs_fsync: bool
+) -> None:
+    stage = Stage(B, keys=keys)
+    stage.receive(A, stage.ping(A, config_epoch=target_epoch, current_epoch=9))
+    stage.ask(ev.SetSlotMigrating(5461, A))
+    stage.receive(A, stage.ping(A, config_epoch=target_epoch, slots=slots_to_bitmap(range(5462))))
+    assert stage.view.slot_owner[5461] is stage.view.nodes[A]
+    assert fx.PersistConfig(fsync=needs_fsync) in stage.effects
+
+
 def test_a_source_that_is_told_first_releases_the_slot_when_the_target_answers() -> None:
     stage = Stage(B, keys={})
     stage.wait(600)

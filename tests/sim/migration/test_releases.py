@@ -1,0 +1,51 @@
+"""What the source of a key-by-key move saves when it gives a slot away."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.cluster.effects import PersistConfig
+from tests.sim.migration.move import KEY, Move
+
+
+def give_away(move: Move, slot: int) -> None:
+    """Move a slot as redis-cli does."""
+    setslot = "CLUSTER", "SETSLOT", slot
+    move.ask(move.target, *setslot, "IMPORTING", move.source.id)
+    move.ask(move.source, *setslot, "MIGRATING", move.target.id)
+    if keys := move.ask(move.source, "CLUSTER", "GETKEYSINSLOT", slot, 10):
+        move.ask(move.source, "MIGRATE", *move.target.address, "", 0, 1000, "KEYS", *keys)
+    for node in (move.target, move.source):
+        move.ask(node, *setslot, "NODE", move.target.id)
+
+
+@pytest.mark.parametrize(("appendonly", "durable_saves"), [(False, 0), (True, 20)])
+def test_only_a_source_with_an_aof_waits_for_its_disk_after_each_slot(appendonly, durable_saves):
+    move = Move(appendonly=appendonly)
+    give_away(move, 100)  # the target takes a new epoch
+    move.run(500)
+    steps = []
+    move.source.before_step = lambda node, step: steps.append(step)
+    for slot in range(20):
+        give_away(move, slot)
+    assert steps.count(PersistConfig(fsync=True)) == durable_saves
+
+
+def test_a_source_that_forgets_a_release_in_a_power_failure_never_serves_the_slot_again():
+    move = Move()
+    move.ask(move.source, "SAVE")
+    give_away(move, 100)
+    move.ask(move.source, "CLUSTER", "SAVECONFIG")
+    give_away(move, 0)
+    move.source.kill(loses_power=True)
+    move.ask(move.target, "SET", KEY, "newer")
+    move.source.start()
+    assert move.source.view.myself.slot_bits & 1
+
+    def is_redirected() -> bool:
+        (reply,) = move.ask_all(move.source, [("GET", KEY)])
+        assert str(reply).startswith(("CLUSTERDOWN", "LOADING", "MOVED"))
+        return str(reply).startswith("MOVED")
+
+    move.run_until(is_redirected, "the source learns of the claim")
+    assert move.ask(move.target, "GET", KEY) == "newer"
