@@ -60,6 +60,8 @@ class ClusterDriver:
             else:
                 server.cluster.step(event)
             if not BATCHED_EFFECTS.issuperset(map(type, server.effects[queued:])):
+                # An earlier step's TopologyChanged would show this step's view to a server in its old role.
+                server.effects.sort(key=lambda effect: isinstance(effect, TopologyChanged))
                 self._finish_turn()
         self._finish_turn()
 

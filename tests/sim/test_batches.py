@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.cluster.bus.messages import Fail, MessageType, NodeFlag, Ping
 from shoal.cluster.effects import Send
 from shoal.cluster.events import MessageReceived
 from tests.sim.nodes.cluster import Cluster
@@ -35,3 +35,22 @@ def test_a_cached_report_follows_each_change_within_a_transaction():
     assert (whole[0][0], smaller[0][0]) == (0, 1)
     assert smaller[0][2][0] is not None
     assert anonymous[0][2][0] is None
+
+
+def test_the_server_has_its_new_role_before_it_follows_the_topology_of_a_batch():
+    cluster = Cluster(0, (1, 1, 0))
+    node = cluster.owner_of(0)
+    replicas = [each for each in cluster.nodes if each.view.myself.is_replica]
+    (successor,) = [each for each in replicas if each.view.myself.primary.id == node.id]
+    (bystander,) = [each for each in replicas if each is not successor]
+    header = successor.cluster.machine.header()
+    promoted = header._replace(replica_of=None, flags=NodeFlag.PRIMARY, current_epoch=100, config_epoch=100)
+    messages = [Fail(header, bystander.id), Ping(MessageType.PONG, promoted)]
+    link = node.view.nodes[successor.id].inbound_link
+    events = [MessageReceived(link, message, successor.host, node.host) for message in messages]
+    runtime = node.process.runtime
+    roles = []
+    node.cluster.topology_watchers.append(lambda: roles.append(runtime.server.is_primary))
+    node.process.run(lambda: runtime.cluster_driver.cluster_events(events))
+    assert node.view.myself.is_replica
+    assert roles == [False]
