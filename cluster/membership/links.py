@@ -92,7 +92,8 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS
     if was_stable and not context.view.awaiting_failover:
         connect(context, node)
-    elif link.connected and not node.is_failing:
+    elif node.was_connected and not (event.refused or node.is_failing):
+        # A process that is exiting resets a dial. Fast failover waits for the refusal of the next one.
         context.must_redial = True
 
 

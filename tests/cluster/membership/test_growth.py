@@ -7,6 +7,7 @@ import pytest
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.cluster.machine import CRON_MS
 from shoal.cluster.state.view import Node
 from tests.cluster.world import PORT, ClusterWorld, Host, has_converged, knows_all
 
@@ -100,3 +101,16 @@ def test_all_learn_at_once_that_a_replica_has_its_copy(world):
     primary.write(0)
     world.run(500)
     assert all(host.sees(replica).replication_offset for host in world.hosts)
+
+
+def test_a_dial_that_an_exiting_process_resets_is_repeated_before_the_next_sweep(world):
+    settle(world)
+    machine = world.hosts[0].machine
+    peer = world.hosts[0].sees(world.hosts[1])
+    now_ms = world.now_ms + 1000
+    machine.step(ev.Tick(), now_ms)
+    machine.step(ev.LinkClosed(peer.link.id), now_ms)
+    machine.step(ev.LinkClosed(peer.link.id, "Connection reset by peer"), now_ms)
+    assert machine.next_deadline() <= now_ms + CRON_MS
+    machine.step(ev.Tick(), now_ms + CRON_MS)
+    assert peer.link is not None
