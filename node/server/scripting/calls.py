@@ -99,7 +99,7 @@ class ScriptCalls:
                 entry.rejected_calls += 1
             if debugger is not None:
                 debugger.command_refused(error.text)
-            return error
+            return error.with_traceback(None)  # or it would form a cycle with the caller's frame
         propagation, timer = self._runner.propagation, self._runner.timer
         propagation.targets, began_ns = run.targets, timer.started_ns
         try:

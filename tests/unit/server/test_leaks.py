@@ -88,3 +88,12 @@ def test_a_flush_frees_the_lua_state(kind):
     run(client, flush)
     run(client, create)
     assert interpreter() is None
+
+
+@pytest.mark.parametrize("call", ["'UNKNOWN'", "'GET'", "'SUBSCRIBE', 'c'", "'INCRBY', 'k', 'x'"])
+def test_the_errors_of_a_script_are_freed(call):
+    """A script is one turn, and the incremental collector does not run within a turn."""
+    client = World().client()
+    script = encode_command([b"EVAL", f"redis.pcall({call})".encode(), b"0"])
+    client.send(script)
+    assert cyclic_garbage(lambda: client.send(script)) == set()
