@@ -20,7 +20,7 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
-from shoal.cli.local.default_ports import avoid_taken_defaults
+from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_moved
 from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
 from shoal.cli.local.folders import require_unused
@@ -63,7 +63,9 @@ async def run_up(
                 "for a second one, choose another --port or --dir"
             )
         cluster = choose_cluster(request, directory, port)
-        if recorded is None and not ensure and _is_interactive(printer):
+        if ensure or not _is_interactive(printer):
+            require_port_if_moved(request, cluster, directory)
+        elif recorded is None:
             cluster = avoid_taken_defaults(request, cluster, printer)
             require_unused(directory, cluster.ports)
         command = choose_command(request, cluster, directory, credentials)

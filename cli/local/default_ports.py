@@ -9,13 +9,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError
 from shoal.cli.local.choice import UpRequest
 from shoal.cli.local.directives import values_of
-from shoal.cli.local.inventory import take_inventory
+from shoal.cli.local.inventory import is_same_folder, take_inventory
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, is_open, plain_directive
-from shoal.cli.local.state import LocalCluster
+from shoal.cli.local.state import LocalCluster, default_root
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST
 from shoal.cli.network.port_probe import find_conflict
 
@@ -34,6 +36,25 @@ def avoid_taken_defaults(request: UpRequest, cluster: LocalCluster, printer: Pri
         shift = _choose_shift(request, cluster, ports, "plain ports", printer)
         cluster = replace(cluster, plain_port=cluster.plain_port + shift)
     return cluster
+
+
+def require_port_if_moved(request: UpRequest, cluster: LocalCluster, directory: Path) -> None:
+    """Refuse a script that expects the default port, if its server has left that port to another program."""
+    default = request.default_port
+    first = cluster.ports[0]
+    if request.port is not None or first == default or not _is_folder_of(default, directory):
+        return
+    if _first_taken(request.host or LOCAL_HOST, [default]):
+        raise CliError(
+            f"port {default} cannot be used, and the {cluster.kind} has moved to port {first}; "
+            f"add --port {first}, and give your clients that port"
+        )
+
+
+def _is_folder_of(port: int, directory: Path) -> bool:
+    with suppress(CliError):  # the user has no home folder
+        return is_same_folder(directory, default_root() / str(port))
+    return False
 
 
 def _choose_shift(

@@ -2,8 +2,8 @@
 
 1. `--dir` or the port of a node names a server. A plain port does too, and so the printed URL.
 2. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
-3. If that leaves several, the usual one is a guess: the cluster on port 7000, or the standalone server on
-   port 6379. Commands that may change keys refuse a guess.
+3. If that leaves several, the usual one is a guess: the cluster of a bare `shoal up`, or the server of
+   `shoal up --standalone`. Commands that may change keys refuse a guess.
 
 A server with its own `--dir` is never meant unless it is named, because it may be another project's.
 Inside `shoal run`, there is no server but that of the run.

@@ -126,7 +126,7 @@ def test_a_new_server_moves_off_a_taken_default_and_is_found_there(defaults, occ
     first = server.cluster.ports[0]
     for again in (options, ("--port", first)):
         assert shoal("down").status == 0
-        assert shoal("up", "--detach", *again).status == 0
+        assert "is ready" in up_in_terminal(*again)
         assert "kept" in shoal("call", port, "GET", "key").out
     assert shoal("down", first, "--delete").status == 0
     assert not take_inventory().servers
@@ -157,3 +157,14 @@ def test_a_new_server_leaves_a_stopped_one_its_port(defaults, occupy, tmp_path):
     occupy(port)
     assert "is ready" in up_in_terminal("--standalone", "--dir", tmp_path / "new")
     assert state.require_state(tmp_path / "new").ports[0] == port + 2 * STEP
+
+
+def test_a_script_must_name_the_port_of_a_server_that_has_moved(defaults, occupy):
+    port = defaults[6379]
+    occupy(port)
+    assert "is ready" in up_in_terminal("--standalone")
+    script = ("up", "--standalone", "--detach", "--ensure")
+    refused = shoal(*script)
+    assert refused.status == 1
+    assert f"add --port {port + STEP}" in refused.err
+    assert shoal(*script, "--port", port + STEP).status == 0
