@@ -1,4 +1,4 @@
-# Runs the long run on and the linters on every supported Python, the sanitizers on one,
+# Runs the long run and the linters on every supported Python, the sanitizers on one,
 # and the quick run on macOS. Tests that need real Redis or Valkey servers are left to .ci/run.
 name: Tests
 
