@@ -231,6 +231,20 @@ def test_a_database_without_indexes_drops_one_of_database_0_for_good(options, co
     assert_dropped(cluster, keys_left)
 
 
+@pytest.mark.parametrize("name", ["i", "alias"])
+def test_a_retried_drop_of_an_own_index_spares_that_of_database_0_also_after_a_failover(name):
+    cluster = PlainCluster()
+    client = share_index(cluster)
+    client.pipeline("FT.CREATE i PREFIX 1 own SCHEMA t TEXT", "FT.ALIASADD alias i")
+    assert client("FT.DROPINDEX", name, "DD") == "OK"
+    assert "Unknown Index" in str(client.pipeline(f"FT.DROPINDEX {name} DD"))
+    cluster.run(100)
+    cluster.fail_over(cluster.home(1))
+    assert "Unknown Index" in str(cluster.plain(1).pipeline(f"FT.DROPINDEX {name} DD"))
+    assert cluster.plain(1)("DBSIZE") == 2
+    assert cluster.plain()("FT._LIST") == ["i"]
+
+
 def test_such_a_drop_replies_when_all_shards_have_it_and_its_many_documents_are_gone():
     cluster = PlainCluster(0)
     client = share_index(cluster, documents=2000)

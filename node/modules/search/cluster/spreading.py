@@ -110,7 +110,8 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
-    if inherits_indexes(call) and (inherited := call.shared_data(Catalog).find(name)):
+    may_inherit = inherits_indexes(call) and name not in call.module_data(Catalog).recently_dropped
+    if may_inherit and (inherited := call.shared_data(Catalog).find(name)):
         return _drop_inherited(call, inherited, options)
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
     if (

@@ -135,7 +135,10 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def drop_index(call: Call, definition: Definition) -> None:
-    call.module_data(Catalog).drop(definition.name)
+    catalog = call.module_data(Catalog)
+    if call.has_own_data:
+        catalog.recently_dropped += [*catalog.aliases_of(definition.name), definition.name]
+    catalog.drop(definition.name)
     call.module_data_changed()
     keeps_documents = [b"_FORCEKEEPDOCS"] * (definition.idle_seconds is not None)  # for a Redis replica
     call.propagate_data(b"FT.DROPINDEX", definition.name, *keeps_documents)
