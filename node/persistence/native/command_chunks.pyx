@@ -18,7 +18,7 @@ from shoal.node.resp.native.floats cimport MAX_FLOAT_BYTES, float_text
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_bulk_integer
 
 cdef enum:
-    MAX_ARGUMENTS = 512
+    MAX_ARGUMENTS = 128  # the command that straddles two reads may be parsed in Python
     MAX_ARGUMENT_BYTES = 16 * 1024  # a command ends with the element that reaches one of these two
     KEYS_PER_SCAN = 16
     MAX_MEAN_ELEMENT_BYTES = 1024  # longer ones gain nothing here, and one scan could visit too many bytes
