@@ -2,7 +2,7 @@
 
 A test is quick unless it has one of four markers:
 
-    slow        it computes for over 0.5 s in pure Python, with all its parameters; all of tests/sim has it
+    slow        it computes for over 0.25 s in pure Python, with all its parameters; all of tests/sim has it
     peers       it needs Redis, Valkey or one of their tools; `peers.needs` sets it
     packages    it needs Python packages beyond the extra `quick`; `optional.needs_packages` sets it
     processes   it starts real nodes or other programs

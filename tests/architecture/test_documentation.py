@@ -14,6 +14,8 @@ from shoal.node.server.config.portability import own_names
 from tests.architecture.documentation import unknown_names, untested_promises
 from tests.architecture.source_index import PRODUCT, ROOT, cython_files, files, missing_files
 
+pytestmark = pytest.mark.slow
+
 PAGES = [*sorted(ROOT.glob("*.md")), *files("*.md")]
 THIS_FILE = "tests/architecture/test_documentation.py"
 A_TEST = f"{THIS_FILE}::test_every_promise_names_a_test"

@@ -68,6 +68,7 @@ def modules(root: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, bytes]:
     return found
 
 
+@pytest.mark.slow
 def test_a_build_needs_no_symbolic_links(unpacked: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     linked = modules(ROOT, monkeypatch)
     sources = [path for folder in (*FOLDERS, *UNLINKED) for path in (ROOT / folder).rglob("*.py")]

@@ -65,6 +65,7 @@ def violations(tree: ast.AST) -> Iterator[str]:
                 yield f"line {node.lineno}: {sorted(drawn)} from random; take a Random as an argument"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", pure_files(), ids=lambda path: str(path.relative_to(ROOT)))
 def test_a_pure_module_has_no_async_code_io_or_randomness(path: Path) -> None:
     found = list(violations(ast.parse(path.read_text())))
@@ -87,6 +88,7 @@ def cython_violations(source: str) -> Iterator[str]:
     yield from set(re.findall(r'(?:extern from|#include) ["<]+([\w/.]+)', source)) - PURE_HEADERS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", cython_files(PURE_PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
 def test_a_pure_cython_file_has_no_async_code_io_or_randomness(path: Path) -> None:
     found = list(cython_violations(path.read_text()))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+import pytest
+
 from tests.architecture.cython_source import definitions
 from tests.architecture.source_index import PRODUCT, cython_files, files
 
@@ -32,6 +34,7 @@ def test_most_files_are_short() -> None:
     assert len(long_files) <= SHARE_OF_LONG_FILES_MAX * len(paths), sorted(map(str, long_files))
 
 
+@pytest.mark.slow
 def test_no_function_exceeds_the_line_limit() -> None:
     too_long = {
         f"{path}:{function.lineno} {function.name}": body_lines(function)

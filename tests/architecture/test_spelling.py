@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.architecture.source_index import ROOT, files
 
 BRITISH = re.compile(
@@ -13,6 +15,7 @@ RELEASED = re.compile(r'cannot serialise|amortised\."|\.colour\b|colour: int')
 """An error of Redis's cjson, texts in COMMAND DOCS, and a key of `shoal top --json`."""
 
 
+@pytest.mark.slow
 def test_there_is_no_british_spelling() -> None:
     paths = [
         *ROOT.glob("*.md"),

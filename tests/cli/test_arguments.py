@@ -45,6 +45,7 @@ def test_addresses_weights_and_ranges_are_parsed() -> None:
     assert build_parser().parse_args(["reshard", SEED, "--ranges", "0-2,9"]).ranges == [(0, 2), (9, 9)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "argv",
     [
@@ -161,6 +162,7 @@ def test_every_option_in_the_help_of_redis_cli_is_accepted(program: Path) -> Non
             parse([command, *[word.replace("--cluster-", "--") for word in given]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["check", "info", "fix", "rebalance", "reshard", "import"])
 def test_host_and_port_may_be_separate_arguments(command: str) -> None:
     extra = ["--from", SEED] if command == "import" else []
@@ -175,6 +177,7 @@ def test_help_is_a_command_too() -> None:
     assert "examples:\n  shoal fix" in shoal_process("help", "fix").out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("argv", "meant"),
     [
@@ -192,6 +195,7 @@ def test_a_misspelled_command_or_option_gets_a_suggestion(argv: list[str], meant
     assert tried.err.splitlines()[-1].endswith(meant)
 
 
+@pytest.mark.slow
 def test_all_ways_to_ask_for_the_version_agree() -> None:
     result = [shoal_process(word) for word in ("--version", "version")]
     command = [sys.executable, "-m", "shoal", "version"]

@@ -24,6 +24,7 @@ wire = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(replies=st.lists(wire, max_size=4), cuts=st.lists(st.integers(1, 7), min_size=1))
 def test_any_split_of_the_input_parses_like_hiredis(replies: list[bytes], cuts: list[int]) -> None:
     stream = b"".join(replies)

@@ -59,6 +59,7 @@ def record(root: Path, port: int) -> None:
     save_state(root / "shoal" / str(port), LocalCluster(HOST, (port,), 1, 0, formed=True, processes=(own,)))
 
 
+@pytest.mark.slow
 def test_the_default_seed_is_the_local_cluster(tmp_path: Path) -> None:
     here = {"XDG_STATE_HOME": str(tmp_path)}
     none = shoal_process("check", env=here)

@@ -43,6 +43,7 @@ def test_closed_streams_are_ignored(redirection: str) -> None:
     assert (tried.status, tried.err) == (0, "")
 
 
+@pytest.mark.slow
 def test_a_broken_pipe_is_not_reported() -> None:
     with mock_server(SOUND) as address:
         tried = redirected("| true", "check", address)
@@ -60,6 +61,7 @@ def test_a_character_that_the_terminal_lacks_is_escaped(encoding: str) -> None:
     assert "\\u20ac" in tried.out
 
 
+@pytest.mark.slow
 def test_ctrl_z_costs_no_output_although_python_is_unbuffered() -> None:
     value, environment = b"x" * 2_000_000, {**os.environ, "PYTHONUNBUFFERED": "1"}
     with mock_server(b"$%d\r\n%b\r\n" % (len(value), value)) as address:

@@ -79,6 +79,7 @@ def test_a_successor_takes_over_after_many_updates_and_no_query_has_to_scan():
     assert first() is None and owner.graph.memory < 1.05 * fresh
 
 
+@pytest.mark.slow
 def test_removed_rows_are_counted_until_their_nodes_are_freed():
     owner = Owner(4400)
     fresh, [first] = owner.graph.memory, owner.indexes()

@@ -40,7 +40,6 @@ def contents(cluster: Cluster) -> dict[str, bytes]:
         return {key: value for key in DATA if (value := client.get(key))}
 
 
-@pytest.mark.smoke
 def test_a_backup_is_replaced_only_on_request_and_by_a_whole_one(emptied, tmp_path):
     files = {path: path.read_bytes() for path in tmp_path.iterdir()}
     assert "holds a backup" in shoal("backup", emptied.url, tmp_path).err

@@ -265,6 +265,7 @@ def cli_goes_to_6379() -> bool:
     return to_connect() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("servers", "goes"),
     [

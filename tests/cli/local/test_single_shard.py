@@ -95,7 +95,6 @@ def test_a_shard_with_a_witness_is_created_backed_up_filled_and_split(nodes, tmp
     assert f"Automatically selected master {second}" in added
 
 
-@pytest.mark.smoke
 @pytest.mark.processes
 def test_two_nodes_are_warned_until_a_third_one_joins(nodes):
     pair, plain = nodes.start(2, *SINGLE), nodes.start(1)[0]

@@ -40,6 +40,7 @@ def plan(facts: SlotFacts) -> Repair:
     return plan_repair(facts, EPOCHS, "d")
 
 
+@pytest.mark.slow
 @given(all_facts)
 def test_a_repair_leaves_one_owner_with_all_keys_and_no_marks(
     facts: SlotFacts,
@@ -54,6 +55,7 @@ def test_a_repair_leaves_one_owner_with_all_keys_and_no_marks(
     assert repair.claim or repair.move_from or claims_left == {repair.owner}
 
 
+@pytest.mark.slow
 @given(all_facts)
 def test_a_healthy_slot_is_left_alone(facts: SlotFacts) -> None:
     if facts.is_healthy:
@@ -132,6 +134,7 @@ def test_each_problem_has_a_description(facts: SlotFacts, description: str) -> N
     assert describe_problem(facts) == description
 
 
+@pytest.mark.slow
 @given(st.sets(st.integers(0, 16383), max_size=60), st.dictionaries(node, st.integers(0, 40), min_size=1))
 def test_spare_slots_make_nodes_as_even_as_they_can(slots: set[int], sizes: dict[str, int]) -> None:
     spread = spread_slots(sorted(slots), sizes)
@@ -177,6 +180,7 @@ def test_a_node_that_sees_the_new_owner_as_a_replica_is_uninformed(role: str, un
     assert find_uninformed(view, repair) == uninformed
 
 
+@pytest.mark.slow
 @given(all_facts, st.lists(node, unique=True, max_size=3).map(tuple))
 def test_no_repair_takes_a_closed_home_slot_from_its_database(
     facts: SlotFacts, holders: tuple[str, ...]

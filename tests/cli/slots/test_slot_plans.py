@@ -114,6 +114,7 @@ def test_shares_add_up_and_are_less_than_one_from_exact(total: int, weights: lis
         assert abs(share - Fraction(total) * weight / sum(weights)) < 1
 
 
+@pytest.mark.slow
 @given(owners(), st.integers(0, SLOT_COUNT))
 def test_a_reshard_moves_exactly_what_was_asked_in_proportion(
     slots: dict[str, list[int]], count: int

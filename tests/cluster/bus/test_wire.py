@@ -224,6 +224,7 @@ def test_an_unknown_message_cannot_be_sent() -> None:
         encode(Unknown(HEADER, 11))
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(
     st.lists(st.one_of(messages, (publishes | modules).map(lambda m: replace(m, header=None))), max_size=4),

@@ -72,6 +72,7 @@ def test_it_makes_a_quiet_replica_reconnect_before_it_gives_up() -> None:
     assert not stage.view.awaiting_failover
 
 
+@pytest.mark.slow
 def test_primaries_that_restart_empty_at_new_addresses_are_replaced() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1, fast_failover="no")
@@ -85,6 +86,7 @@ def test_primaries_that_restart_empty_at_new_addresses_are_replaced() -> None:
     world.until(lambda: world.primaries() == hosts[3:] and all(host.view.state_ok for host in hosts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away_ms", [0, 5000])
 def test_an_empty_primary_at_a_new_address_follows_its_successor_without_waiting(away_ms: int) -> None:
     world = ClusterWorld()

@@ -37,6 +37,7 @@ def test_a_failed_slot_owner_fails_the_cluster() -> None:
     assert "Cluster state changed: fail" in stage.log_lines()
 
 
+@pytest.mark.slow
 def test_a_primary_back_from_a_minority_waits_before_it_serves() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1, replica_no_failover=True)
@@ -81,6 +82,7 @@ def test_a_spare_replica_moves_to_a_primary_that_lost_its_last() -> None:
     assert sum(host.follows == hosts[0].id for host in hosts[5:]) == 1
 
 
+@pytest.mark.slow
 def test_the_last_replica_of_a_primary_stays_even_without_a_barrier() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1, migration_barrier=0)

@@ -326,6 +326,7 @@ def test_without_fast_failover_a_killed_primary_is_replaced_just_after_the_node_
     assert all(host.view.state_ok and has_converged(host, hosts[1:]) for host in hosts[1:])
 
 
+@pytest.mark.slow
 def test_of_two_replicas_the_one_with_more_data_is_promoted() -> None:
     world = ClusterWorld(seed=3)
     hosts = world.cluster(3, 2)

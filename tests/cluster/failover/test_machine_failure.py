@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import Fail, MessageType, NodeFlag, Ping
@@ -212,6 +214,7 @@ def test_a_frozen_primary_is_replaced_within_one_and_a_half_node_timeouts() -> N
     assert took <= TIMEOUT_MS * 3 // 2 + 200
 
 
+@pytest.mark.slow
 def test_a_minority_cannot_mark_nodes_failed() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1)

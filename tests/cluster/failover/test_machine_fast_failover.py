@@ -201,6 +201,7 @@ def test_a_replica_first_reads_the_replication_stream_to_its_end() -> None:
     assert stage.sent(FailoverAuthRequest)[0].header.replication_offset == 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["behind", "disconnected", "shutting down", "no failover", "turned off"])
 def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -> None:
     setting = "no" if obstacle == "turned off" else "auto"

@@ -232,6 +232,7 @@ def test_with_a_witness_two_shards_can_lose_both_primaries_at_once():
     world.until(lambda: all(map(serves, hosts[2:])), 1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("primaries", "replicas", "victim"), [(1, 2, 2), (1, 2, 0), (3, 1, 0)])
 def test_a_node_fails_although_a_new_one_takes_its_address_at_once(primaries, replicas, victim) -> None:
     """So it leaves the voters, or is replaced. It comes back this way if it has lost all its files."""

@@ -50,6 +50,7 @@ def test_one_round_of_meet_heals_a_cluster_restarted_empty_at_new_addresses(
     assert all(len(host.view.nodes) == 6 and has_converged(host, hosts) for host in hosts)
 
 
+@pytest.mark.slow
 def test_a_meet_between_two_silent_primaries_completes_after_the_silence() -> None:
     world = ClusterWorld()
     hosts = world.cluster(3, 1)
@@ -72,6 +73,7 @@ def test_a_new_node_joins_through_a_silent_primary(newcomer_asks: bool) -> None:
     assert set(new.view.nodes) <= {new.id, primary.id, replica.id}
 
 
+@pytest.mark.slow
 def test_repeated_meets_do_not_prevent_the_failover_of_an_empty_primary() -> None:
     world = ClusterWorld()
     primary, *others = world.cluster(3, 1)

@@ -230,6 +230,7 @@ def loaded(text: str) -> tuple[SavedConfig, str]:
     return saved, "\n".join(warnings)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["redis-7.0", "redis-8.0", "valkey-8.1"])
 def test_a_truncated_file_of_a_real_server_is_never_loaded_silently(name: str) -> None:
     text = (VECTORS / f"{name}.conf").read_text()

@@ -36,6 +36,7 @@ additions = st.builds(
 records = st.lists(additions, max_size=2).map(lambda parts: reduce(Record.merge, parts, NO_RECORD))
 
 
+@pytest.mark.slow
 @given(records, records, records)
 def test_copies_merge_in_any_order_and_any_number_of_times(first, second, third):
     both = first.merge(second)
@@ -44,6 +45,7 @@ def test_copies_merge_in_any_order_and_any_number_of_times(first, second, third)
     assert both.includes(first) and both.includes(second)
 
 
+@pytest.mark.slow
 @given(st.lists(moves))
 def test_each_slot_keeps_its_greatest_move(added):
     record = reduce(Record.merge, (Record(moves=(move,)) for move in added), NO_RECORD)

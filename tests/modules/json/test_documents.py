@@ -61,6 +61,7 @@ def test_the_type_passes_the_kit():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_long_array_acts_like_a_list(monkeypatch, seed):
     monkeypatch.setattr(nodes, "PIECE_BYTES", 40)
@@ -212,6 +213,7 @@ def test_a_refused_command_changes_nothing(command, error):
     assert ask(server, "JSON.GET", "k") == text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "command", "after"),
     [
@@ -303,6 +305,7 @@ def test_a_damaged_payload_is_refused_or_valid(monkeypatch, seed=0, count=1500):
     assert ask(server, "DEBUG", "CHECK-DATASET") == b"OK"
 
 
+@pytest.mark.slow
 def test_exactly_the_refused_texts_have_an_error(seed=0, count=5000):
     rng = Random(seed)
     for _ in range(count):
@@ -371,6 +374,7 @@ def test_the_directive_decides_about_a_replayed_deletion_of_the_last_member(sett
     assert node("JSON.GET", "k") == left
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("term", "count", "passes"),
     [("@=={0}", 5000, lambda n: n % 2 == 0), ("@>{0}&&@<{0}.5||@=={0}", 25, lambda n: n % 2 == 0 and n < 50)],
@@ -382,6 +386,7 @@ def test_a_filter_with_many_alternatives_is_answered(term, count, passes):
     assert ask(server, "JSON.GET", "k", path) == compact(list(filter(passes, numbers)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("term", ["@.tags[-1]=='b'", "@.tags[?(@=='b')]", "@.tags[*]=='b'", "@..[0]=='b'"])
 def test_a_path_within_a_filter_is_answered_for_any_number_of_rows(monkeypatch, term):
     monkeypatch.setattr(limits, "FREE_WORK", 1)

@@ -32,6 +32,7 @@ def test_a_sparse_filter_is_small_in_a_file_and_in_a_payload(create):
     assert copy("DUMP", "a") == payload
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("create", [("BF.RESERVE", "a", 0.001, 5_000_000), ("CF.RESERVE", "a", 8_000_000)])
 def test_a_sparse_filter_is_small_as_commands(create):
     node, copy = Node(1), Node(2)
@@ -51,6 +52,7 @@ def test_a_filter_without_long_runs_of_zeros_does_not_grow():
     assert len(node("DUMP", "a")) < len(contents) + 100
 
 
+@pytest.mark.slow
 def test_the_empty_pages_of_a_filter_take_no_memory_in_dump_and_restore():
     node = Node(1)
     node("BF.RESERVE", "a", 0.001, 50_000_000)

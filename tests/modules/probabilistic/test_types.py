@@ -89,6 +89,7 @@ def test_a_cuckoo_filter_forgets_only_what_is_deleted_and_shrinks_again():
     assert ask(server, "MEMORY", "USAGE", "a") < before / 2
 
 
+@pytest.mark.slow
 def test_the_counting_sketches_find_the_frequent_items():
     rng, server = Random(1), Ours()
     items = [b"%d" % rng.paretovariate(0.7) for _ in range(5000)]

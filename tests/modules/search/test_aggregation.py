@@ -178,6 +178,7 @@ def test_each_reducer_agrees_with_a_plain_computation(any_shop, names):
         assert len(set(row["some"]) & set(row["all"])) == 5
 
 
+@pytest.mark.slow
 def test_a_row_is_in_the_group_of_each_element(any_shop):
     stages = "APPLY split(format('%s,x',@city)) AS part GROUPBY 1 @part REDUCE COUNT 0 AS count"
     counts = Counter(each.get("city", "(null)") for each in any_shop.documents.values())
@@ -196,6 +197,7 @@ def test_an_expression_gives_the_same_for_a_column_of_numbers_as_row_by_row(any_
     assert [row["y"] for row in from_index] == [row["y"] for row in by_row]
 
 
+@pytest.mark.slow
 def test_many_groups_leave_in_the_order_of_their_oldest_documents(any_shop):
     rows = any_shop.rows("FT.AGGREGATE i * APPLY @m%150 AS x GROUPBY 1 @x REDUCE COUNT 0 AS count")
     expected = Counter(each["m"] % 150 for each in any_shop.documents.values())
@@ -236,6 +238,7 @@ def test_a_field_that_is_still_being_indexed_is_loaded_from_the_documents():
     assert rows_of(shop.run("EXEC")[1]) == [{"y": "Y", "sum": str(SIZE)}]
 
 
+@pytest.mark.slow
 def test_a_late_load_of_a_thousand_fields_is_one_stage():
     shop, names = Shop(), [f"f{n}" for n in range(1020)]
     shop.run(f"FT.CREATE wide PREFIX 1 w: SCHEMA {' TAG SORTABLE '.join(names)} TAG SORTABLE")
@@ -243,6 +246,7 @@ def test_a_late_load_of_a_thousand_fields_is_one_stage():
     assert shop.rows(f"FT.AGGREGATE wide * FILTER @{'||@'.join(names)} LOAD *") == [{"f7": "Big"}]
 
 
+@pytest.mark.slow
 def test_the_count_is_exact_beyond_a_limit(any_shop):
     assert any_shop.run("FT.AGGREGATE i * FILTER @m<200 LIMIT 0 1")[0] == 200
     assert any_shop.run("FT.AGGREGATE i * GROUPBY 1 @m FILTER @m<50 LIMIT 0 1")[0] == 50
@@ -319,6 +323,7 @@ def test_a_query_goes_on_after_the_last_document_is_deleted(shop):
     assert 0 < len(keys) < SIZE and keys == list(shop.documents)[: len(keys)]
 
 
+@pytest.mark.slow
 def test_a_query_ends_with_its_client_and_leaves_no_garbage(shop):
     def queries():
         shop.start_and_pause(f"{KEYS} SORTBY 1 @n MAX 1000")
@@ -356,6 +361,7 @@ def test_the_slow_log_has_the_time_of_all_steps(shop):
     assert words == KEYS.split() and microseconds > 10_000
 
 
+@pytest.mark.slow
 def test_timeout_is_honored_and_only_a_query_without_pauses_has_the_lower_limit(shop):
     shop.run("CONFIG SET search-max-timeout 20")
     shop.world.timer.step_us = 1000
@@ -377,6 +383,7 @@ def test_the_clock_is_read_within_one_large_row():
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stage",
     [
@@ -397,6 +404,7 @@ def test_comparing_long_arrays_counts_as_work(stage):
     assert clock_readings(stage) >= clock_readings(stage.replace("@x", "@m")) + 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stage", ["GROUPBY 5000" + " @city" * 5000, f"APPLY '{'1' * 200_000}'+@m GROUPBY 0"], ids=len
 )
@@ -417,6 +425,7 @@ def test_a_long_array_is_encoded_in_steps_and_sent_in_parts(monkeypatch):
     assert rows_of(shop.finish()) == [{"text": list(map(str, range(50_000)))}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stages", "error"),
     [
@@ -456,6 +465,7 @@ def test_a_cursor_reads_documents_as_its_pages_are_fetched(shop):
     assert [row["__key"] for row in rows] == kept
 
 
+@pytest.mark.slow
 def test_cursors_count_as_used_memory_and_share_a_limit(monkeypatch):
     monkeypatch.setattr(cursors, "ALWAYS_GRANTED_BYTES", 20_000)
     shop = Shop()
@@ -486,6 +496,7 @@ def test_groups_and_the_best_rows_fit_where_all_rows_do_not(shop, monkeypatch):
     assert len(shop.rows(f"{load} SORTBY 1 @note MAX 3")) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stages",
     [

@@ -211,6 +211,7 @@ def test_a_field_beyond_the_sixteenth_is_not_taken_for_another():
     assert (node.keys("@f1:tea"), node.keys("@f17:tea")) == (["first"], ["second"])
 
 
+@pytest.mark.slow
 def test_damaged_definitions_are_refused_or_usable(node):
     node("DEL", *node("KEYS", "*"))
     saved, rng = rest_of(node.start_snapshot())[:-8] + bytes(8), Random(3)

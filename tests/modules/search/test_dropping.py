@@ -118,6 +118,7 @@ def test_the_drop_goes_on_without_its_client_and_follows_its_database(node):
     assert finish(node) == [b"d:0"] and len(node.keyspace) == 1
 
 
+@pytest.mark.slow
 def test_a_user_deletes_only_permitted_keys_also_after_a_failover(node):
     replica = Searcher(2)
     catch_up = replica.follow(node)

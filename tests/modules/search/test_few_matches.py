@@ -37,6 +37,7 @@ def queries():
     return [form.replace("A", word).replace("B", rng.choice(WORDS)) for form in forms for word in WORDS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["WITHSCORES", "SORTBY n DESC WITHSORTKEYS"])
 def test_scores_and_order_do_not_depend_on_the_number_of_matches(node, monkeypatch, options):
     def answers(few):

@@ -111,6 +111,7 @@ def distance(a, b):
     return min(distance(a[1:], b) + 1, distance(a, b[1:]) + 1, distance(a[1:], b[1:]) + (a[0] != b[0]))
 
 
+@pytest.mark.slow
 def test_similar_words_are_those_of_a_scan(node):
     rng = Random(2)
     words = sorted({"".join(rng.choices("bcé€", k=rng.randint(1, 6))) for _ in range(400)})

@@ -204,6 +204,7 @@ def test_attempts_that_are_repeated_do_not_use_up_the_timeout(node, monkeypatch)
     assert reply_to(node, paused(node, *query, timeout)) == at_once(node, *query, timeout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query",
     ["green|tea|leaf", "green tea ~leaf", "(green|team) -(leaf|steam)", '"green tea"|(te* leaf)|team'],

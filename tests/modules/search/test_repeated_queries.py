@@ -59,6 +59,7 @@ def test_an_expression_counts_for_the_query_that_runs_it(node):
         node.rows(query)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -87,6 +88,7 @@ def test_parameters_mean_what_they_mean_in_a_long_query(text):
         assert parsed(text, parameters) == parsed(text + b" " * 300, parameters)
 
 
+@pytest.mark.slow
 def test_plain_filters_mean_what_they_mean_in_a_long_query():
     def parsed(text, dialect):
         try:

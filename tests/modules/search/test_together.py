@@ -118,6 +118,7 @@ def test_a_full_node_evicts_documents_with_their_share_of_the_index():
     node.check()
 
 
+@pytest.mark.slow
 def test_existing_keys_are_indexed_in_steps_while_they_change():
     node = Searcher()
     fill(node, range(600))
@@ -141,6 +142,7 @@ def test_skipinitialscan_indexes_only_later_writes(node):
     assert node.keys("tea", index="late") == ["d:8"]
 
 
+@pytest.mark.slow
 def test_definitions_reach_snapshots_the_aof_and_replicas(node):
     def state(node):
         catalog = node.keyspace.module_data[Catalog]
@@ -187,6 +189,7 @@ def test_a_path_without_a_dot_keeps_the_meaning_with_which_it_was_stored():
         assert each.keys("@a:{x} @b:{x}") == [found]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["ΠΑΣ*", "πασ*", "*ΑΣ*", "w'ΠΑΣ*'", "@g:{ΠΑΣ*}"])
 def test_a_pattern_finds_both_forms_of_a_sigma(node, query):
     node.run("HSET d:7 t ΠΑΣ.ΛΩ g ΠΑΣ")

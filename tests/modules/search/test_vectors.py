@@ -38,6 +38,7 @@ ENCODINGS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", ["L2", "IP", "COSINE"])
 @pytest.mark.parametrize("element", ENCODINGS)
 def test_a_small_index_is_exact(element, metric):

@@ -61,6 +61,7 @@ def samples(key, rng, start, count):
     return commands
 
 
+@pytest.mark.slow
 def test_payloads_go_both_ways_and_both_servers_go_on_writing_them(pair):
     rng = Random(2)
     writes = [

@@ -127,6 +127,7 @@ def test_an_index_of_all_values_hears_of_samples_although_the_labels_do_not():
     assert heard == [b"a"]
 
 
+@pytest.mark.slow
 def test_a_full_node_evicts_series_with_their_labels_and_rules():
     server = Ours()
     ask(server, "CONFIG", "SET", "ts-compaction-policy", "max:1m:0m")
@@ -274,6 +275,7 @@ def test_a_rule_moves_with_its_slot():
     assert sums_of(cluster) == {0: "1", 10: "2", 20: "1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [RAW, SUMS])
 def test_a_rule_loses_nothing_when_its_keys_move_one_by_one(first):
     cluster = with_rule(Cluster(1, (0, 0, 0)))

@@ -187,6 +187,7 @@ def test_cas_is_not_propagated():
     )
 
 
+@pytest.mark.slow
 def test_the_target_of_a_migration_propagates_a_set_without_encoding_it_again(monkeypatch):
     source, target, reloaded = Node(1), Node(2), Node(3)
     for key, size in ("large", 300), ("small", 2):

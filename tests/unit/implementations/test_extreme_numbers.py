@@ -43,6 +43,7 @@ def run_workload(world: World, client: Client) -> list[object]:
     return client.received()
 
 
+@pytest.mark.slow
 def test_arguments():
     world = World(databases=2)
     client, originals, failures = world.client(), world.client(), []
@@ -61,6 +62,7 @@ def test_arguments():
     check_dataset(world.server.keyspace)
 
 
+@pytest.mark.slow
 def test_directives():
     world = World()
     client, failures = world.client(), []

@@ -47,5 +47,6 @@ def markers_after_a_long_reply() -> Iterator[Outcome]:
     yield {"replies": len(client.replies), "markers": stream.marker.sequence - before}
 
 
+@pytest.mark.slow
 def test_maxmemory_clients_does_not_split_a_pipeline_into_more_turns(pure):
     assert pure.compare(markers_after_a_long_reply) == [{"replies": 2, "markers": 1}]

@@ -72,6 +72,7 @@ def test_values_are_encoded_and_decoded(agree, encode, decode):
         agree(f"{encode}({source}), {decode}({encode}({source}))")
 
 
+@pytest.mark.slow
 def test_damaged_json(agree):
     rng = Random(2)
     for _ in range(500):
@@ -79,6 +80,7 @@ def test_damaged_json(agree):
         agree("cjson.decode(ARGV[1])", frame % "".join(rng.choices(JSON_PARTS, k=rng.randint(1, 3))))
 
 
+@pytest.mark.slow
 def test_damaged_messages(agree):
     rng = Random(3)
     for mark in range(0x7F, 0xE1):
@@ -99,6 +101,7 @@ def test_structs(agree):
         )
 
 
+@pytest.mark.slow
 def test_bits(agree):
     rng = Random(5)
     for name in ("tobit", "bnot", "band", "bor", "bxor", "lshift", "rshift", "arshift", "rol", "ror"):

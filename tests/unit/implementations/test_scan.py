@@ -45,6 +45,7 @@ def test_each_step_of_a_scan(client, options):
     assert steps > 5
 
 
+@pytest.mark.slow
 def test_cursors_that_no_scan_has_returned(client):
     rng = Random(1)
     for _ in range(200):

@@ -43,6 +43,7 @@ def test_a_replica_removes_the_members_that_spop_has_drawn(size):
     assert world.server.aof.take() == encoded(f"SELECT 0; SREM s {' '.join(popped)}; DEL s")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3000, 40_000])
 def test_an_intersection_of_indexed_sets_stops_at_its_limit(size):
     client = World().client()

@@ -57,6 +57,7 @@ def test_either_language_serves_a_client_that_compiled_code_has_blocked(
     assert not (world.server.blocked_on_keys.keys or waiting.session.db.watchers or len(world.server.blocked))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["+@all ~*", "+@all ~k ~other"])
 @pytest.mark.parametrize(("wait", "write"), [each[:2] for each in WAITS])
 def test_no_python_code_blocks_or_wakes(wait, write, rules):

@@ -102,6 +102,7 @@ def test_valkey_8_is_refused_with_the_reason_if_fields_expire() -> None:
     assert primary.server.replication.stream.attached == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("replconf", "file_form", "by_disk"),
     [

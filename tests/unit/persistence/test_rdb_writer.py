@@ -248,6 +248,7 @@ def test_an_unknown_database_or_a_duplicate_key_is_rejected():
         RdbLoader(Keyspace(1)).apply([run._replace(database=1)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", range(1, 60))
 def test_a_duplicate_in_a_batch_of_short_strings_is_rejected(at):
     writer = RdbWriter()

@@ -66,6 +66,7 @@ def _blocks_of(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_blocks_of")
 @given(st.lists(st.binary(max_size=40)), st.integers(1, 60), st.integers(0, 1000), st.integers(1, 100))
 def test_the_backlog_holds_exactly_the_last_bytes(

@@ -32,6 +32,7 @@ CORPUS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stream", CORPUS)
 def test_the_result_is_the_same_at_every_split(stream):
     whole = parsed_by_reference(stream)
@@ -96,6 +97,7 @@ def test_a_command_with_one_wrong_byte_matches_the_reference_parser(count, befor
             assert parsed([stream]) == parsed_by_reference(stream), stream
 
 
+@pytest.mark.slow
 @given(commands=st.lists(st.lists(arguments, min_size=1, max_size=6), max_size=5))
 def test_encoded_commands_round_trip(commands):
     stream = b"".join(encode_command(args) for args in commands)
@@ -133,6 +135,7 @@ def test_a_huge_array_header_allocates_nothing():
         assert parser.buffered <= len(stream)
 
 
+@pytest.mark.slow
 @given(st.lists(good_commands, min_size=2, max_size=5))
 def test_commands_come_one_at_a_time_before_authentication(encoded):
     parser = CommandParser()

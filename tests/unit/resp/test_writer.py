@@ -128,6 +128,7 @@ def test_each_type_in_both_protocols(reply, resp2, resp3):
     assert (encode(reply, 2), encode(reply, 3)) == (resp2, resp3)
 
 
+@pytest.mark.slow
 @given(st.sampled_from([2, 3]), st.lists(args | st.integers(500, 520).map(bytes), max_size=20))
 @example(2, [b"xx"] * 20)
 @example(2, [b"a", *[b"bb"] * 20, b"c"])
@@ -136,6 +137,7 @@ def test_bulk_strings_encode_like_a_list(resp, texts):
     assert encode(BulkStrings(texts), resp) == encode(texts, resp) == b"*%d\r\n" % len(texts) + one_by_one
 
 
+@pytest.mark.slow
 @given(st.sampled_from([2, 3]), st.lists(args | st.integers(500, 520).map(bytes), min_size=1, max_size=20))
 def test_framed_bulk_strings_are_sent_as_they_are_and_can_be_read(resp, texts):
     half = len(texts) // 2
@@ -147,6 +149,7 @@ def test_framed_bulk_strings_are_sent_as_they_are_and_can_be_read(resp, texts):
 scored = st.lists(st.tuples(args | st.just(b"a" * 600), st.floats()), max_size=20)
 
 
+@pytest.mark.slow
 @given(st.sampled_from([2, 3]), scored)
 def test_members_with_scores_encode_like_lists(resp, pairs):
     as_lists = [list(pair) for pair in pairs] if resp == 3 else [item for pair in pairs for item in pair]
@@ -168,6 +171,7 @@ def test_a_long_array_is_encoded_correctly_across_batches(resp, count):
     assert encode(scores, resp) == encode(as_lists if resp == 3 else flat, resp)
 
 
+@pytest.mark.slow
 @given(st.lists(args, max_size=5))
 def test_a_command_is_read_back(arguments):
     assert read_back(encode_command(arguments)) == [arguments]

@@ -71,6 +71,7 @@ async def test_responses(http: HttpServer, request_bytes: bytes, status: int, en
     assert response.endswith(ending)
 
 
+@pytest.mark.slow
 async def test_damaged_and_split_requests_get_a_response(http: HttpServer) -> None:
     random = Random(1)
     valid = b"GET /ready HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n"

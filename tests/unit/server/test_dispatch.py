@@ -47,6 +47,7 @@ def test_unknown_commands_and_wrong_arities_are_refused(client, argv, error):
     assert client(*argv) == error
 
 
+@pytest.mark.slow
 def test_names_are_case_insensitive_and_cached_spellings_are_bounded(world, client):
     known = len(world.server.dispatcher.entries)
     for number in range(2**13):
@@ -226,6 +227,7 @@ def test_a_command_error_is_not_logged(toys):
     assert warnings_of(world) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["TOYODD", "TOYNEST"])
 @pytest.mark.parametrize("resp", [2, 3])
 def test_an_unencodable_reply_becomes_a_single_error(toys, name, resp):

@@ -236,6 +236,7 @@ def test_each_read_of_a_replica_sees_only_the_live_fields(world: World, client: 
         assert {*different, *repeated} <= live
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["HGET h 7", "HMGET h 7", "HLEN h", "HTTL h FIELDS 1 7", "HSCAN h 0", "HRANDFIELD h 3"]
 )

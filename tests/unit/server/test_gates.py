@@ -45,6 +45,7 @@ def fresh_session_flags(session):
     return restricted, is_special
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_session_flags_follow_random_commands(seed):
     rng, world, seen = Random(seed), Member(A), set()

@@ -48,6 +48,7 @@ def run(client, commands):
     assert not client.server.statistics.error_counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("create", "discard"), DISCARDED.values(), ids=DISCARDED)
 def test_what_a_command_discards_is_freed(create, discard):
     client = World().client()

@@ -73,6 +73,7 @@ def test_blocked_clients_are_served_right_after_a_suspended_script():
     assert (blocked.received(), client.received()) == ([["list", "x"]], [1, None])
 
 
+@pytest.mark.slow
 def test_a_script_still_deletes_expired_keys_after_a_pause_has_begun():
     """If the key were only hidden, a replica would increment its old value."""
     world = World()

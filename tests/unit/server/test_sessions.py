@@ -167,6 +167,7 @@ def test_the_end_of_one_pause_leaves_the_other_in_force(world, client):
     assert writer.received() == ["OK"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "error"),
     [

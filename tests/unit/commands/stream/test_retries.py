@@ -73,6 +73,7 @@ def test_the_state_reaches_a_node_with_other_directives(way, count):
     assert [entry[0] for entry in claimed] == [ids[3], ids[1], ids[2]]
 
 
+@pytest.mark.slow
 def test_a_snapshot_and_a_copy_keep_the_state_of_their_moment():
     node, loaded = Node(1), Node(2)
     fill(node, 1200)

@@ -17,6 +17,7 @@ def client() -> Client:
     return Client()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 10, 100, 1000, 20_000])
 def test_the_estimate_is_within_five_standard_errors(size: int) -> None:
     sketch = hyperloglog.empty()
@@ -65,6 +66,7 @@ def test_merging_takes_the_maximum_of_each_register() -> None:
     assert merged == bytes(map(max, *ranks))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", ["", "d", "s", "dd", "ds", "sdd", "ss"])
 def test_a_union_of_dense_and_sparse_sketches_has_the_greatest_ranks(kinds: str) -> None:
     rng, union, expected = Random(5), hyperloglog.Union(), bytearray(hyperloglog.REGISTERS)

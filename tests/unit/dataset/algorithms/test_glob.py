@@ -135,6 +135,7 @@ def test_a_long_pattern_builds_each_mask_once(monkeypatch: pytest.MonkeyPatch) -
     assert select_matching(pattern, [text[:-1], text[81:], text[82:] + b"x"]) == [text[81:]]
 
 
+@pytest.mark.slow
 def test_a_cached_pattern_does_not_keep_the_masks_of_a_huge_piece() -> None:
     matches = glob.compile_glob(b"*" + b"?" * 2048 + b"*")
     tracemalloc.start()

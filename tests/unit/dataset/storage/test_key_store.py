@@ -81,6 +81,7 @@ def test_a_step_does_not_pass_all_changed_keys_at_once():
     assert not any(iterator.step(100) for _ in range(5))
 
 
+@pytest.mark.slow
 def test_keys_expire_in_order():
     rng, database, expired = Random(1), database_with([]), []
     expiries = {key: rng.randrange(500) for key in TAGGED}
@@ -120,6 +121,7 @@ def test_a_scan_returns_each_lasting_key_once_while_its_slot_is_resized(grows):
     assert {found[key] for key in lasting} == {1}
 
 
+@pytest.mark.slow
 def test_a_random_key_is_as_likely_in_a_full_slot_as_in_a_sparse_one():
     database, rng = database_with(TAGGED[:1500] + [b"%d" % number for number in range(500)]), Random(1)
     drawn = [database.random_key(rng) for _ in range(4000)]
@@ -127,6 +129,7 @@ def test_a_random_key_is_as_likely_in_a_full_slot_as_in_a_sparse_one():
     assert len(set(drawn)) > 1640  # 1,729 are expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hides_a_slot", [False, True])
 @pytest.mark.parametrize("method", ["sample", "sample_expiring"])
 def test_a_sample_for_eviction_is_fair_however_the_keys_are_spread(method, hides_a_slot):

@@ -91,6 +91,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [37, 128, 1200])
 @pytest.mark.parametrize(("build", "change"), CHANGES.values(), ids=CHANGES)
 def test_a_change_that_runs_out_of_memory_is_complete_or_absent(build, change, size: int) -> None:
@@ -166,6 +167,7 @@ def test_a_sorted_set_is_restored_from_any_order(size: int, order: str) -> None:
     assert list(value) == pairs
 
 
+@pytest.mark.slow
 def test_members_with_the_same_hash_are_all_in_the_index() -> None:
     """Among this many, about nine pairs have the same 31 bits."""
     members = [b"m%d" % number for number in range(200_000)]

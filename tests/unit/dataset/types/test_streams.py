@@ -38,6 +38,7 @@ def radix_nodes(keys: list[bytes]) -> int:
     return 1 + radix_nodes([key[common:] for key in keys])
 
 
+@pytest.mark.slow
 @given(st.lists(IDS, max_size=12, unique=True), st.data())
 def test_the_nodes_of_the_radix_tree_are_counted_key_by_key(ids, data):
     keys, count = ChunkedMap(), EMPTY_TREE_NODES
@@ -113,6 +114,7 @@ def packed_plainly(entries: list[tuple[int, Pairs, NodeLimits]]) -> list[StreamN
     return nodes
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @example((7 << 64) - 3, [(1, [b"a"], [b"x"])] * 5, NodeLimits(), NodeLimits(), 0)
 @given(STARTS, ENTRIES, LIMITS, LIMITS, st.integers(0, 70))
@@ -144,6 +146,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @example(0, 1_023, [("next", 0, b"x", ord("a"))] * 5, NodeLimits())
 @example(0, (1 << 64) - 3, [("next", 0, b"x", ord("a"))] * 5, NodeLimits())

@@ -75,6 +75,7 @@ def test_a_failed_save_keeps_the_old_file_and_stops_writes_until_one_succeeds(
         assert saved_value(folder) == "second"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["at once", "in slices"])
 def test_a_crash_at_any_call_leaves_a_complete_snapshot(tmp_path: Path, how: str) -> None:
     for at, call in enumerate(CALLS):

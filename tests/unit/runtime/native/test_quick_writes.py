@@ -161,6 +161,7 @@ def test_the_rest_of_a_short_direct_write_follows_it(rig, cut):
     rig.assert_all_have(TURNS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cannot_truncate", [False, True])
 @pytest.mark.parametrize("cut", [0, 1, len(INCR) - 1])
 def test_a_full_disk_ends_direct_writes_and_loses_none(rig, cut, cannot_truncate):

@@ -5,11 +5,14 @@ from __future__ import annotations
 import socket
 import tracemalloc
 
+import pytest
+
 from shoal.node.runtime.network.connection import Connection
 from tests.unit.allocations import traced
 from tests.unit.server.client import World
 
 
+@pytest.mark.slow
 def test_small_writes_to_a_full_socket_leave_no_spare_capacity() -> None:
     session = World().server.connect("127.0.0.1:1", "127.0.0.1:2")
     ours, theirs = socket.socketpair()

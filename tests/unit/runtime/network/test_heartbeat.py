@@ -6,6 +6,7 @@ import socket
 from threading import Event as ThreadEvent
 from threading import Thread
 
+import pytest
 import trio
 import trio.testing
 
@@ -23,6 +24,7 @@ HEARTBEAT = Update(HEADER, 0, NODE, bytes(2048))
 PACKETS = 3000
 
 
+@pytest.mark.slow
 async def test_a_heartbeat_never_lands_inside_another_packet() -> None:
     """The peer reads slowly, so that packets are cut at any place, while two threads send."""
     handler, is_over, received = RecordingHandler(), ThreadEvent(), bytearray()

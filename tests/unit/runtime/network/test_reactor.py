@@ -225,6 +225,7 @@ async def test_a_long_pipeline_is_read_in_large_chunks(nursery: trio.Nursery) ->
     ours.close()
 
 
+@pytest.mark.slow
 async def test_a_long_pipeline_is_answered_over_several_turns(connect: Connect) -> None:
     client = connect()
     async with trio.open_nursery() as sending:

@@ -81,6 +81,7 @@ def test_the_hard_limit_interrupts_a_pipeline_but_not_a_transaction() -> None:
     assert world.client()("GET", "after") == "1"
 
 
+@pytest.mark.slow
 def test_without_a_limit_a_client_is_throttled_until_it_reads() -> None:
     world = World()
     client = world.client()

@@ -163,6 +163,7 @@ def test_info_sees_the_commands_before_it_in_the_same_read() -> None:
     assert count == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("waiting", "ending", "code"),
     [

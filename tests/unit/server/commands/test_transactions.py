@@ -105,6 +105,7 @@ def change(world, *args):
     world.client()(*args)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changing",
     [
@@ -216,6 +217,7 @@ def test_queued_commands_of_a_client_that_leaves_never_run(world, client):
     assert world.client()("GET", "k") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stale_in", [(0,), (1,), (0, 1)])
 def test_swapping_expired_keys_does_not_abort_the_transaction(world, client, stale_in):
     world.server.active_expiry.is_on = False

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from shoal.node import builtin_commands
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.monitoring.info_sections import info_text
@@ -109,6 +111,7 @@ def test_the_backlog_is_sent_in_parts_and_new_writes_do_not_overtake_it() -> Non
     assert primary.received == primary.stream, "later writes are sent directly"
 
 
+@pytest.mark.slow
 def test_catch_up_ends_even_if_each_turn_writes_more_than_a_part() -> None:
     primary = Primary()
     for _ in range(WAITING + 1):

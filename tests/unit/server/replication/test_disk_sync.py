@@ -236,6 +236,7 @@ async def test_a_save_without_replicas_is_aborted_unless_there_are_save_points(
 SAVING, SENDING = ["create", "write", "sync", "rename", "sync_directory"], ["open_to_read", "read_at"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", SAVING + SENDING)
 async def test_a_disk_error_disconnects_replicas_and_a_retry_succeeds(
     tmp_path: Path, nursery: trio.Nursery, call: str
@@ -289,6 +290,7 @@ async def test_a_replica_without_eof_capability_gets_the_unfiltered_file(
     assert rest == primary.file.read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saves", [(), A_DAY])
 async def test_rdb_del_sync_files_applies_only_without_persistence(
     tmp_path: Path, nursery: trio.Nursery, saves: tuple[tuple[int, int], ...]

@@ -296,6 +296,7 @@ def test_commands_before_a_protocol_error_are_applied_once() -> None:
     assert contents(pair.replica) == {(0, b"counter"): b"1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("argv", [(b"FROM.THE.FUTURE", b"a"), (b"SET", b"a", b"after", b"FUTURE")])
 def test_an_unknown_command_or_option_forces_a_full_sync(
@@ -433,6 +434,7 @@ def test_a_paused_replica_holds_back_the_replication_stream() -> None:
     assert pair.replica.replication.history.offset == pair.primary.replication.history.offset
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "limit",
     [
