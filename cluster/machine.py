@@ -283,7 +283,7 @@ class ClusterMachine:
         """
         context = self._context
         due = min(election.deadline_ms(context), context.manual.until_ms or inf)
-        if context.announcement_pending:
+        if context.announcement.is_pending:
             due = min(due, gossip.announcement_due_ms(context))
         if rest.has_own_work(context):
             due = min(due, self._last_cron_ms + CRON_MS)
@@ -511,7 +511,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
         context.service.announced_offset = 0  # a new history may have begun
     if event.primary_link_up and context.offset and not had_copy:
         # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
-        context.announcement_pending = True
+        context.announcement.is_pending = True
     context.primary_link_up = event.primary_link_up
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms

@@ -139,7 +139,8 @@ async def _wait_for_agreement(
         stale = find_stale_views(views)
         known = sum(line.is_addressable and not line.is_myself for view in views.values() for line in view)
         progress.update("bus links are up to date", known - len(stale), len(nodes) * (len(nodes) - 1))
-        if trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
+        is_meeting = any("handshake" in line.flags for view in views.values() for line in view)
+        if not is_meeting and trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
             await _repeat_meets(links, nodes, hubs, views)
             met_at = trio.current_time()
         await nudger.introduce_if_stuck(links, views, stale)

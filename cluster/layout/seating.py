@@ -11,7 +11,7 @@ from shoal.cluster.plans import even_ranges
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.state.context import Context
+from shoal.cluster.state.context import Announcement, Context
 from shoal.cluster.state.founding_plans import NO_PROMISES, Plan, Seat
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.record import Record
@@ -70,7 +70,7 @@ def carry_out(context: Context, plan: Plan) -> None:
     context.awaits_majority = bool(me.replicas)  # we may be so late that one of them has replaced us
     context.log(Level.NOTICE, f"Founded cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
     context.record_own(Kind.MEMBER, f"is a founder of cluster {plan.cluster_id}")
-    context.introduced.clear()  # the plan has told each founder of all others
+    context.announcement = Announcement()  # the plan has told each founder of all others
     context.changed(announce=True)
 
 

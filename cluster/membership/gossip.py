@@ -31,6 +31,8 @@ from shoal.cluster.voters import keepers
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
 FRESH_MS = 2000
+MAX_ENTRIES = 256
+"""These take less than half of the packet size that a node accepts from a stranger."""
 ANNOUNCE_INTERVAL_MS = 50
 CLOCK_SKEW_MS = 500
 _NO_EXTENSIONS = Extensions()
@@ -67,17 +69,33 @@ def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING
 
 
 def broadcast_pong(context: Context) -> None:
-    """Announce our current state to all nodes. A PONG needs no reply."""
-    context.announcement_pending = False
-    context.announced_ms = context.now_ms
-    for node in context.view.nodes.values():
-        if node.link is not None and not node.handshake:
-            send_ping(context, node, MessageType.PONG)
+    """Announce our current state to all nodes. A PONG needs no reply.
+
+    Most receivers get the same message, which is built and encoded only once. After a join it lists all
+    members, so that old and new ones find each other in one step.
+    """
+    announcement = context.announcement
+    wanted = MAX_ENTRIES if announcement.has_new_members else _usual_entries(context)
+    announcement.is_pending = announcement.has_new_members = False
+    announcement.sent_ms = context.now_ms
+    if context.view.awaiting_failover:
+        return
+    entries = _entries(context, None, wanted)
+    messages: dict[tuple[MessageFlag, Extensions], Ping] = {}
+    for node in context.view.others():
+        if node.connected and not node.handshake:
+            flags = outdated_handoffs.flags_for(context, node)
+            extensions = _extensions_for(context, node)
+            if (flags, extensions) not in messages:
+                messages[flags, extensions] = Ping(
+                    MessageType.PONG, context.header(flags), entries, extensions
+                )
+            context.send(node.link, messages[flags, extensions])
 
 
 def announcement_due_ms(context: Context) -> int:
     """The earliest time for the next announcement. The interval grows with the size of the cluster."""
-    return context.announced_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
+    return context.announcement.sent_ms + max(ANNOUNCE_INTERVAL_MS, 2 * len(context.view.nodes))
 
 
 def announce_changes(context: Context) -> None:
@@ -86,7 +104,7 @@ def announce_changes(context: Context) -> None:
     Announcements are rate-limited. In a burst of changes, such as creating a cluster, the first is announced
     at once and the rest at the end of each interval.
     """
-    if context.announcement_pending and context.now_ms >= announcement_due_ms(context):
+    if context.announcement.is_pending and context.now_ms >= announcement_due_ms(context):
         broadcast_pong(context)
 
 
@@ -176,13 +194,21 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     return Ping(
         kind,
         context.header(outdated_handoffs.flags_for(context, receiver)),
-        tuple([_entry(context, node) for node in _select_nodes(context, receiver)]),
+        _entries(context, receiver, _usual_entries(context)),
         _extensions_for(context, receiver),
     )
 
 
-def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
-    """Select a few random nodes, all PFAIL nodes, our primary if it has failed, and those we introduce.
+def _usual_entries(context: Context) -> int:
+    return max(3, len(context.view.nodes) // 10)
+
+
+def _entries(context: Context, receiver: Node | None, wanted: int) -> tuple[GossipEntry, ...]:
+    return tuple([_entry(context, node) for node in _select_nodes(context, receiver, wanted)])
+
+
+def _select_nodes(context: Context, receiver: Node | None, wanted: int) -> list[Node]:
+    """Select `wanted` random nodes, all PFAIL nodes, our primary if it has failed, and those we introduce.
 
     The random nodes are a run that starts anywhere in the table. Each node is as likely to be in it as in a
     sample, and the others need not be looked at.
@@ -192,11 +218,12 @@ def _select_nodes(context: Context, receiver: Node | None) -> list[Node]:
     start = context.rng.randrange(len(nodes))
     rotated = nodes[start:] + nodes[:start]
     candidates = (node for node in rotated if node is not receiver and _is_gossip_candidate(node))
-    selected = dict.fromkeys(islice(candidates, max(3, len(nodes) // 10)))
-    while context.introduced and context.now_ms - context.introduced[0].created_ms >= FRESH_MS:
-        context.introduced.popleft()
+    selected = dict.fromkeys(islice(candidates, wanted))
+    introduced = context.announcement.introduced
+    while introduced and context.now_ms - introduced[0].created_ms >= FRESH_MS:
+        introduced.popleft()
     urgent = [node for node in view.failing if node.pfail or node is context.myself.primary]
-    urgent += [node for node in context.introduced if view.nodes.get(node.id) is node]
+    urgent += [node for node in introduced if view.nodes.get(node.id) is node]
     for node in urgent:
         if node is not receiver and _is_gossip_candidate(node):
             selected[node] = None

@@ -41,8 +41,7 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
 from shoal.support.lazy_dataclasses import dataclass
 
-MAX_INTRODUCED = 256
-"""So many gossip entries fit into the packet size that a node accepts from a stranger."""
+MAX_INTRODUCED = 10
 _SAVE = PersistConfig(fsync=False)
 _TYPE_OF = {
     Fail: MessageType.FAIL,
@@ -148,6 +147,18 @@ class ListChange:
     """Whether an operator has told us to go on without lost keepers."""
 
 
+@dataclass(slots=True)
+class Announcement:
+    """What this node has to tell all others before their next routine ping (see gossip.py)."""
+
+    is_pending: bool = False
+    has_new_members: bool = False
+    """Whether a node has joined through this one since `sent_ms`."""
+    sent_ms: int = 0
+    introduced: deque[Node] = field(default_factory=lambda: deque(maxlen=MAX_INTRODUCED))
+    """The latest of those nodes. All our gossip names them while they are new."""
+
+
 class Context:
     """The cluster state of one node, with the methods that rules use to emit effects."""
 
@@ -213,14 +224,10 @@ class Context:
         """The address in our headers. If it is empty, peers use the address of the connection."""
         self.has_seen_own_ip = False
         """Whether a connection has shown our address since startup."""
-        self.announced_ms = 0
-        self.introduced: deque[Node] = deque(maxlen=MAX_INTRODUCED)
-        """The latest nodes that joined through this one. Our gossip names them while they are new."""
+        self.announcement = Announcement()
         self.last_link = 0
         self.must_redial = False
         """Whether the link to a node that is not failing has closed, and waits for a tick to replace it."""
-
-        self.announcement_pending = False
         self.begin(0)
 
     @property
@@ -310,11 +317,12 @@ class Context:
     def changed(self, *, announce: bool = False) -> None:
         """Record a topology change. With `announce`, also broadcast it soon."""
         self.topology_changed = self._has_unrecorded_changes = True
-        self.announcement_pending = self.announcement_pending or announce
+        self.announcement.is_pending |= announce
 
     def introduce(self, node: Node) -> None:
         """Tell the cluster soon about a member that has joined through this node."""
-        self.introduced.append(node)
+        self.announcement.introduced.append(node)
+        self.announcement.has_new_members = True
         self.changed(announce=True)
 
     # Sending
