@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 import trio
 
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Command, Links
+from shoal.cli.tasks import for_each
 from shoal.cli.topology.views import NodeEntry, SlotRange
 
 _REPEAT_MEET_SECONDS = 0.3
@@ -54,10 +57,15 @@ class GossipNudger:
     async def introduce(self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]) -> None:
         """Make the subject of each pair send its header to the viewer."""
         now = trio.current_time()
+        meets: dict[Address, list[Command]] = defaultdict(list)
         for subject, viewer in pairs:
             if subject != viewer and now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
                 self._last[subject, viewer] = now
-                await links[subject].call(*meet_command(links[viewer], _own_line(views[viewer])))
+                meets[subject].append(meet_command(links[viewer], _own_line(views[viewer])))
+        for replies in await for_each(list(meets), lambda subject: links[subject].call_many(meets[subject])):
+            for reply in replies:
+                if isinstance(reply, ReplyError):
+                    raise reply
 
 
 def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:

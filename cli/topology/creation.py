@@ -62,7 +62,7 @@ async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress
     order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
     order += [address for address in links if address not in order]
     await _assign_slots_and_epochs(links, shards, order)
-    nodes = {address: await read_node(links[address]) for address in order}
+    nodes = dict(zip(order, await for_each([links[address] for address in order], read_node), strict=True))
     primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
     progress = progress or Progress()
     hubs = await _choose_hubs(links, list(nodes.values()))

@@ -72,9 +72,12 @@ async def wait_until(
 
 async def wait_until_loaded(links: Links) -> None:
     """Wait until no node is loading its files. The caller sets the timeout."""
-    for link in links.values():
-        while "loading:1" in expect_text(await link.call("INFO", "persistence")).split():  # noqa: ASYNC110
-            await trio.sleep(POLL_SECONDS)
+
+    async def wait(link: Client) -> None:
+        while "loading:1" in expect_text(await link.call("INFO", "persistence")).split():
+            await pause_between_polls(len(links))
+
+    await for_each(list(links.values()), wait)
 
 
 async def wait_until_ready(links: Links, progress: Progress) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import chain
 
 from shoal.cli.errors import CliError
@@ -16,6 +17,7 @@ from shoal.cluster.slots import SLOT_COUNT
 
 SlotRange = tuple[int, int]
 
+_CACHED_LINES = 1024
 _NODE_ID_LENGTH = 40
 _ID_CHARACTERS = frozenset("0123456789abcdefghijklmnopqrstuvwxyz")
 
@@ -77,12 +79,20 @@ def _parse_line(line: str) -> NodeEntry:
     fields = line.split()
     if len(fields) < 8 or not _is_node_id(fields[0]):
         raise TopologyError(f"cannot make sense of this CLUSTER NODES line: {line[:200]}")
-    node_id, address, flags, primary_id, ping, _pong, epoch, link = fields[:8]
+    del fields[5]  # the time of the last PONG, which is unused and differs in each view
+    return _parse_fields(*fields)
+
+
+@lru_cache(_CACHED_LINES)
+def _parse_fields(
+    node_id: str, address: str, flags: str, primary_id: str, ping: str, epoch: str, link: str, *slots: str
+) -> NodeEntry:
+    """Parse a line's fields. n nodes report n² lines, but only about 2n different ones."""
     host, port, bus_port = _parse_node_address(address)
     ranges: list[SlotRange] = []
     migrating: list[tuple[int, str]] = []
     importing: list[tuple[int, str]] = []
-    for item in fields[8:]:
+    for item in slots:
         if item.startswith("["):
             slot, arrow, peer = _parse_open_slot(item)
             (migrating if arrow == "->-" else importing).append((slot, peer))
