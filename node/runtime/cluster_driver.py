@@ -27,7 +27,7 @@ class ClusterDriver:
         self._system = system
         self._finish_turn = finish_turn
         self.is_resting = False
-        self.on_resting_tick: Callable[[], None] = lambda: None
+        self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
         self._deadline_moved = self._system.Event()
         self._heartbeat: Heartbeat | None = None
@@ -117,8 +117,7 @@ class ClusterDriver:
                 await bus.read_ready()
                 self.cluster_event(Tick(self.is_resting))
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
-                if self.is_resting:
-                    self.on_resting_tick()
+                self.on_tick()
                 await self._system.checkpoint()
             else:
                 self._deadline_moved = self._system.Event()

@@ -46,7 +46,7 @@ class ClusterNodeRuntime(NodeRuntime):
         super().__init__(server, log, append_only, system)
         self.nodes_file = nodes_file
         self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
-        self.cluster_driver.on_resting_tick = self._share_tick
+        self.cluster_driver.on_tick = self._share_tick
 
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
         config = self.server.config
@@ -119,11 +119,14 @@ class ClusterNodeRuntime(NodeRuntime):
         self.plain_links.simulate_partition(node_ids)
 
     def _review_rest(self) -> None:
+        self.rest.has_cluster_work |= self.config_saves is not None and self.config_saves.is_due
         super()._review_rest()
         self.cluster_driver.is_resting = self.rest.is_resting
 
     def _share_tick(self) -> None:
-        if self.system.steady_ms() - self._last_cron_ms >= 1000 * (RESTING_CRON_SECONDS - CRON_SECONDS):
+        """Run the periodic work of an idle node in the wake-up of its cluster state machine."""
+        pause_seconds = RESTING_CRON_SECONDS - CRON_SECONDS if self.rest.is_resting else CRON_SECONDS / 2
+        if self.rest.is_idle and self.system.steady_ms() - self._last_cron_ms >= 1000 * pause_seconds:
             self._wake_cron()
 
     def _end_rest(self) -> None:

@@ -100,6 +100,8 @@ RESTING_CRON_SECONDS = 1.05
 """In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
 ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster})
 """Those of a resting node."""
+CLUSTER_EFFECTS = frozenset({CloseLink, Connect, LogLine, PersistConfig, TopologyChanged})
+"""These end a rest, but leave the node idle (see rest.py)."""
 
 
 class NodeRuntime:
@@ -235,7 +237,7 @@ class NodeRuntime:
                 break
         if self._boot_note is not None:
             self._boot_note.check()
-        if self.rest.is_resting:
+        if self.rest.is_idle:
             self.rest.update()
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
@@ -245,7 +247,9 @@ class NodeRuntime:
     def _perform_all(self, effects: list[ServerEffect]) -> None:
         saves = self.config_saves
         for effect in effects:
-            if type(effect) not in ROUTINE_EFFECTS:
+            if type(effect) in CLUSTER_EFFECTS:
+                self.rest.has_cluster_work = True
+            elif type(effect) not in ROUTINE_EFFECTS:
                 self.rest.was_disturbed = True
             if saves is None or not saves.must_be_durable:
                 self._perform(effect)
@@ -327,18 +331,21 @@ class NodeRuntime:
     async def _run_cron(self) -> None:
         """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on.
 
-        A resting node does that once a second.
+        An idle node does that once a second, or with each tick of its cluster.
         """
         after_clients = Trimmer()
         self.kept_copies.find()
         while True:
-            seconds = max(RESTING_CRON_SECONDS, CRON_SECONDS) if self.rest.is_resting else CRON_SECONDS
+            seconds = max(RESTING_CRON_SECONDS, CRON_SECONDS) if self.rest.is_idle else CRON_SECONDS
             with self.system.move_on_after(seconds):
                 await self._cron_wanted.wait()
+            has_slept_long = self.system.steady_ms() - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
             self._cron_wanted, self._last_cron_ms = self.system.Event(), self.system.steady_ms()
             if self.server.cron_is_paused:
                 continue
             self._review_rest()
+            if self.rest.is_resting or (self.rest.is_idle and has_slept_long):
+                self._acknowledge_early()
             self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
@@ -358,17 +365,18 @@ class NodeRuntime:
 
     def _review_rest(self) -> None:
         self.rest.tick()
-        self.reactor.is_resting = self.rest.is_resting
-        if self.rest.is_resting and (link := self.server.replication.primary_link) and link.is_connected:
+        self.reactor.is_resting = self.rest.is_idle
+
+    def _acknowledge_early(self) -> None:
+        if (link := self.server.replication.primary_link) and link.is_connected:
             self.system.update_clocks(self.server.keyspace)
             link.acknowledge()  # the next tick would be too late
 
     def _has_periodic_work(self) -> bool:
-        has_saves = bool(self._deferred_saves) or (self.config_saves is not None and self.config_saves.is_due)
-        return has_saves or self.shutdown.has_begun or self.migrations.is_running
+        return bool(self._deferred_saves) or self.shutdown.has_begun or self.migrations.is_running
 
     def _end_rest(self) -> None:
-        self.reactor.is_resting = False
+        self.reactor.is_resting = self.rest.is_idle
         self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:

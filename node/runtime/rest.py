@@ -2,10 +2,13 @@
 
 How it arises: a wake-up finds the processor's caches cold, and costs as much as a thousand GETs.
 The rule: a node rests when nothing has happened for a while, and no periodic work is pending. Each turn of a
-resting node is a full one, and ends the rest unless it had only pings and acknowledgments. Those end it too
+resting node is a full one, and ends the rest unless it had only `PASSIVE_COMMANDS`. Those end it too
 if they are frequent, because full turns then cost more than the ticks.
 Why nothing is late: expiry, the timeouts of blocked clients, pings and failure detection have deadlines of
 their own. What is left counts in seconds, such as save points and `repl-timeout`.
+
+If only the cluster or new connections keep a node from resting, it is *idle*. It then ticks together with the
+cluster state machine, which is ten times a second in a small cluster and less often in a large one.
 """
 
 from __future__ import annotations
@@ -17,7 +20,16 @@ from shoal.node.server.server import Server
 
 QUIET_MS = 2000
 """How long nothing must have happened."""
-SIGNS_OF_LIFE = (b"ping", b"replconf")
+PASSIVE_COMMANDS = (
+    b"ping",
+    b"replconf",
+    b"info",
+    b"dbsize",
+    b"cluster info",
+    b"cluster nodes",
+    b"cluster slots",
+)
+"""Signs of life, and the polls of tools. They start no periodic work."""
 MAX_TURNS_PER_SECOND = 100
 
 
@@ -28,36 +40,54 @@ class Rest:
         self, server: Server, system: System, has_work: Callable[[], bool], on_end: Callable[[], None]
     ) -> None:
         self._server, self._system, self._has_work, self._on_end = server, system, has_work, on_end
-        self._signs_of_life = [entry for name in SIGNS_OF_LIFE if (entry := server.table.look_up([name]))]
+        self._passive = [entry for name in PASSIVE_COMMANDS if (entry := server.table.look_up(name.split()))]
         self.is_resting = False
+        self.is_idle = False
+        """Also true while the node rests. The runtime must report each turn with `update`."""
         self.was_disturbed = False
         """Set this for activity that changes no counter."""
-        self._counters = (0, 0, 0, 0)
-        self._active_ms = system.steady_ms()
+        self.has_cluster_work = False
+        """Set this for activity that only the cluster state machine has to follow up."""
+        self._counters = self._clients = (0, 0)
+        self._active_ms = self._worked_ms = system.steady_ms()
         self._second = self._earlier_turns = 0
         self._ended = system.Event()
 
     def tick(self) -> None:
         self.was_disturbed |= self._server.needs_ticks or self._has_work()
         if self._server.cluster is not None and not self.was_disturbed:
-            self.was_disturbed = not self._server.cluster.machine.is_calm
+            self.has_cluster_work |= not self._server.cluster.machine.is_calm
         self.update()
 
     def update(self) -> None:
-        """Call this after each turn while resting."""
-        server, now_ms = self._server, self._system.steady_ms()
-        commands = server.statistics.commands - sum([entry.calls for entry in self._signs_of_life])
-        clients = server.statistics.connections_received, len(server.sessions)
-        counters = commands, server.keyspace.changes, *clients
-        is_calm = server.cluster is None or not server.cluster.machine.has_own_work
-        is_busy = self._turns_in(now_ms // 1000) > MAX_TURNS_PER_SECOND
-        if counters != self._counters or self.was_disturbed or is_busy or not is_calm:
-            self._counters, self._active_ms, self.was_disturbed = counters, now_ms, False
-        was_resting, self.is_resting = self.is_resting, now_ms - self._active_ms >= QUIET_MS
-        if was_resting and not self.is_resting:
+        """Call this after each turn while idle."""
+        now_ms = self._system.steady_ms()
+        self._note_activity(now_ms)
+        was_resting = self.is_resting
+        was_idle = self.is_idle
+        self.is_resting = now_ms - self._active_ms >= QUIET_MS
+        self.is_idle = (
+            self.is_resting if self._server.cluster is None else now_ms - self._worked_ms >= QUIET_MS
+        )
+        if (was_resting and not self.is_resting) or (was_idle and not self.is_idle):
             self._ended.set()
             self._ended = self._system.Event()
             self._on_end()
+
+    def _note_activity(self, now_ms: int) -> None:
+        server = self._server
+        commands = server.statistics.commands - sum([entry.calls for entry in self._passive])
+        counters = commands, server.keyspace.changes
+        clients = server.statistics.connections_received, len(server.sessions)
+        is_busy = self._turns_in(now_ms // 1000) > MAX_TURNS_PER_SECOND
+        is_in_protocol = server.cluster is not None and server.cluster.machine.has_own_work
+        if counters != self._counters or self.was_disturbed or is_busy:
+            self._active_ms = self._worked_ms = now_ms
+        elif clients != self._clients or self.has_cluster_work or is_in_protocol:
+            self._active_ms = now_ms
+        self._counters = counters
+        self._clients = clients
+        self.was_disturbed = self.has_cluster_work = False
 
     def _turns_in(self, second: int) -> int:
         turns = self._server.statistics.turns

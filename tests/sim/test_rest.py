@@ -77,6 +77,38 @@ def test_a_command_ends_the_rest_and_a_ping_does_not():
     assert ms_until(cluster, lambda: rests(primary)) <= QUIET_MS + 200
 
 
+def test_the_polls_of_a_tool_do_not_end_the_rest():
+    cluster = resting_cluster((0,))
+    client = cluster.connect(cluster.nodes[0])
+    cluster.run(100)
+    until_all_rest(cluster)
+    for command in ("INFO", "DBSIZE", "CLUSTER NODES", "CLUSTER INFO"):
+        client.send(tuple(command.split()))
+    cluster.run(100)
+    assert len(client.replies) == 4
+    assert rests(cluster.nodes[0])
+
+
+@pytest.mark.parametrize(("sweep_ms_per_node", "ticks_per_second"), [(10, 10), (125, 2)])
+def test_an_idle_node_ticks_with_its_cluster_until_a_client_writes(
+    monkeypatch, sweep_ms_per_node, ticks_per_second
+):
+    monkeypatch.setattr("shoal.cluster.machine.SWEEP_MS_PER_NODE", sweep_ms_per_node)
+    cluster = resting_cluster((0, 0, 1))
+    (node,) = cluster.shards[0]
+    cluster.shards[2][1].kill()
+    cluster.run(3000)
+    ticks = []
+    node.process.runtime.snapshots.tick = lambda: ticks.append(cluster.scheduler.now)
+    cluster.run(5000)
+    assert not rests(node)
+    assert len(ticks) / 5 == pytest.approx(ticks_per_second, abs=1.1)
+    cluster.ask(node, "SET", KEY, "x")
+    ticks.clear()
+    cluster.run(1000)
+    assert len(ticks) >= 9
+
+
 def test_frequent_pings_end_the_rest():
     cluster = resting_cluster((0,))
     (node,) = cluster.nodes
@@ -113,7 +145,7 @@ def test_a_replica_replaces_a_killed_primary_as_soon_as_an_awake_one():
         cluster = resting_cluster()
         primary, replica = cluster.shards[0]
         for node in cluster.nodes if is_awake else ():
-            cluster.ask(node, "DBSIZE")
+            cluster.ask(node, "TIME")
         primary.kill()
         durations.append(ms_until(cluster, lambda replica=replica: replica.server.is_primary))
     assert durations[1] <= durations[0] + 100
