@@ -29,6 +29,8 @@ MAXIMUM_BASE_DELAY_MS = 500
 BASE_DELAY_DIVISOR = 30
 RANK_DELAY_MS = 1000
 SHARD_RANK_DELAY_MS = 500
+SHARD_RANK_DELAY_MS_PER_NODE = 30
+"""An election involves every node, so in a large cluster it takes longer than the usual delay."""
 MINIMUM_VOTE_WAIT_MS = 2000
 RETRY_FACTOR = 2
 REPEAT_DELAY_MS = 100
@@ -103,6 +105,7 @@ def _should_ask_again(context: Context, primary: Node) -> bool:
 def record_rival(context: Context, header: Header) -> None:
     """Handle another replica's request for votes."""
     context.election.rival_epoch = max(context.election.rival_epoch, header.current_epoch)
+    context.election.rival_ms = context.now_ms
 
 
 def _abandon_attempt(context: Context) -> None:
@@ -163,7 +166,7 @@ def start_at_ms(context: Context) -> int:
       every reachable sibling has reported the failure, and with it its offset.
     - One second per sibling with more data lets the most up-to-date replica go first.
     - Half a second per failed shard with a smaller primary id puts simultaneous failovers in different
-      epochs.
+      epochs. See `_shard_delay_ms`.
     Why it ends: ranks are recomputed during the wait, so our turn comes as soon as the shard ahead of ours
     has a new primary. The number of nodes bounds the ranks.
 
@@ -176,7 +179,7 @@ def start_at_ms(context: Context) -> int:
         election.started_ms
         + (0 if knows_final_offsets(context) else election.jitter_ms)
         + election.rank * RANK_DELAY_MS
-        + _shard_rank(context) * SHARD_RANK_DELAY_MS
+        + _shard_delay_ms(context)
     )
 
 
@@ -249,6 +252,20 @@ def _rank(context: Context) -> int:
     if siblings and context.primary_last_seen_ms is None:
         rank += len(siblings) + 1
     return rank
+
+
+def _shard_delay_ms(context: Context) -> int:
+    """How long to let the failed shards that go before ours hold their elections.
+
+    Each rival's request restarts the wait. Otherwise, if elections are slow, all delays run out together, and
+    the candidates split the vote until their attempts expire. Rivals can add at most `vote_wait_ms`.
+    """
+    if not (rank := _shard_rank(context)):
+        return 0
+    election = context.election
+    yielded_ms = min(max(election.rival_ms - election.started_ms, 0), vote_wait_ms(context))
+    running_election_ms = max(SHARD_RANK_DELAY_MS, SHARD_RANK_DELAY_MS_PER_NODE * len(context.view.nodes))
+    return yielded_ms + running_election_ms + (rank - 1) * SHARD_RANK_DELAY_MS
 
 
 def _shard_rank(context: Context) -> int:

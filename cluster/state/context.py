@@ -97,6 +97,8 @@ class Election:
     votes: dict[int, set[str]] = field(default_factory=dict)
     rival_epoch: int = 0
     """The greatest epoch in which another replica has requested votes."""
+    rival_ms: int = 0
+    """When another replica last requested votes."""
     repeat_at_ms: int = 0
     claim: tuple[int, int] = (0, 0)
     """The config epoch and the slots in our last request."""
