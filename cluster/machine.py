@@ -71,7 +71,7 @@ from shoal.cluster.failover import (
     shard_data,
 )
 from shoal.cluster.layout import calls, joining, returning, rollouts, specs, upkeep
-from shoal.cluster.membership import gossip, hostnames, links, newcomer, vacancies
+from shoal.cluster.membership import gossip, hostnames, links, newcomer, pong_times, vacancies
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
@@ -269,8 +269,7 @@ class ClusterMachine:
         """When the next `Tick` is due. This is at most `rest.longest_pause_ms` away, or else `CRON_MS`."""
         context = self._context
         sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_resting)
-        random_ping_ms = self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
-        due = max(self._last_cron_ms + CRON_MS, min(sweep_ms, random_ping_ms))
+        due = max(self._last_cron_ms + CRON_MS, min(sweep_ms, self._random_ping_due_ms()))
         for node in context.view.nodes.values():
             if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
                 due = min(due, suspect_ms)
@@ -288,6 +287,11 @@ class ClusterMachine:
         if rest.has_own_work(context):
             due = min(due, self._last_cron_ms + CRON_MS)
         return due
+
+    def _random_ping_due_ms(self) -> int:
+        if pong_times.are_used(self.view):  # they must spread within half of even a short node timeout
+            return self._last_random_ping_ms + rest.longest_pause_ms(self._context)
+        return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
 
     def _sweep_interval_ms(self, is_resting: bool) -> int:
         longest_ms = rest.longest_pause_ms(self._context)
@@ -425,7 +429,7 @@ class ClusterMachine:
         if context.now_ms - self._last_cron_ms < CRON_MS:
             return
         self._last_cron_ms = context.now_ms
-        if context.now_ms - self._last_random_ping_ms >= gossip.RANDOM_PING_EVERY_MS:
+        if context.now_ms >= self._random_ping_due_ms():
             self._last_random_ping_ms = context.now_ms
             gossip.ping_random_node(context)
         interval_ms = self._sweep_interval_ms(tick.is_resting)
@@ -458,6 +462,7 @@ class ClusterMachine:
         keepers.spread(context)
         upkeep.advance(context)
         rollouts.advance(context)
+        failure_detection.expire_reports(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
         gossip.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))

@@ -12,9 +12,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from struct import Struct
+from struct import Struct, pack, unpack_from
 
-from shoal.cluster.bus.messages import Extensions, ForgottenNode
+from shoal.cluster.bus.messages import Extensions, ForgottenNode, PongTimes
 from shoal.cluster.state.names import safe_zone
 
 HOSTNAME = 0
@@ -23,6 +23,8 @@ FORGOTTEN_NODE = 2
 SHARD_ID = 3
 AVAILABILITY_ZONE = 8
 """From Valkey 9.1."""
+PONG_TIMES = 0x5301
+"""Shoal's own. It differs in each packet, and comes first so that the others can be cached."""
 
 CACHED_TEXTS = 4096
 """How many decoded ids and addresses are cached. The same few appear in every packet."""
@@ -66,6 +68,21 @@ def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
     if extensions.shard_id:
         parts.append(_extension(SHARD_ID, extensions.shard_id.encode("ascii")))
     return len(parts), b"".join(parts)
+
+
+def encode_pong_times(vector: PongTimes) -> bytes:
+    return _extension(PONG_TIMES, pack(f">Q{len(vector.times)}q", vector.roster, *vector.times))
+
+
+def take_pong_times(tail: bytes) -> tuple[PongTimes | None, bytes]:
+    """Decode the first extension if it has the PONG times. Also return the extensions that are left."""
+    if len(tail) < _PREFIX.size or _PREFIX.unpack_from(tail)[1] != PONG_TIMES:
+        return None, tail
+    _kind, body = next(_split(tail, 1))
+    if not body:
+        raise MalformedPacket("the PONG times lack their roster")
+    numbers = unpack_from(f">Q{len(body) // 8 - 1}q", body)
+    return PongTimes(numbers[0], numbers[1:]), tail[_PREFIX.size + len(body) :]
 
 
 def _extension(kind: int, body: bytes) -> bytes:

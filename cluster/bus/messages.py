@@ -143,6 +143,15 @@ class Extensions:
     zone: str | None = None
 
 
+class PongTimes(NamedTuple):
+    """Shoal's own extension: the last PONG of every member (see pong_times.py)."""
+
+    roster: int
+    """A digest of the members' IDs."""
+    times: tuple[int, ...]
+    """In the order of those IDs, in tenths of a second of Unix time. 0 means none."""
+
+
 @dataclass(frozen=True, slots=True)
 class Ping:
     """PING, PONG and MEET share one shape; `kind` tells them apart."""
@@ -151,6 +160,7 @@ class Ping:
     header: Header
     gossip: tuple[GossipEntry, ...] = ()
     extensions: Extensions = field(default_factory=Extensions)
+    pong_times: PongTimes | None = None
 
 
 @dataclass(frozen=True, slots=True)

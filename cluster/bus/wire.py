@@ -22,7 +22,9 @@ from shoal.cluster.bus.extensions import (
     MalformedPacket,
     decode_extensions,
     encode_extensions,
+    encode_pong_times,
     node_id,
+    take_pong_times,
 )
 from shoal.cluster.bus.messages import (
     Extensions,
@@ -158,6 +160,9 @@ def _encode_publish(publish: Publish) -> bytes:
 def _encode_ping(message: Ping) -> bytes:
     gossip, extensions = message.gossip, message.extensions
     count, tail = (0, b"") if extensions == _NO_EXTENSIONS else encode_extensions(extensions)
+    if message.pong_times is not None:
+        count += 1
+        tail = encode_pong_times(message.pong_times) + tail
     body = b"".join([_gossip_bytes(entry) for entry in gossip]) + tail
     return _pack(message.kind, message.header, body, len(gossip), count)
 
@@ -307,7 +312,9 @@ def _decode_ping(kind: MessageType, packet: bytes, header: Header, count: int, e
         ]
     )
     if extensions:
-        return Ping(kind, header, gossip, decode_extensions(packet[end_of_gossip:], extensions))
+        pong_times, tail = take_pong_times(packet[end_of_gossip:])
+        left = extensions if pong_times is None else extensions - 1
+        return Ping(kind, header, gossip, decode_extensions(tail, left), pong_times)
     if end_of_gossip != len(packet):
         raise MalformedPacket("bytes are left over after the gossip section")
     return Ping(kind, header, gossip, _NO_EXTENSIONS)

@@ -110,6 +110,13 @@ def reporters_of(node: Node, now_ms: int, node_timeout_ms: int) -> list[str]:
     return list(node.fail_reports)
 
 
+def expire_reports(context: Context) -> None:
+    """Drop the old failure reports. While a node has any, gossip spares us no ping to it."""
+    for node in context.view.nodes.values():
+        if node.fail_reports:
+            reporters_of(node, context.now_ms, context.settings.node_timeout_ms)
+
+
 def fail_if_quorum(context: Context, node: Node) -> None:
     """Change PFAIL to FAIL if a majority of the voters agrees.
 

@@ -21,7 +21,7 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import data_age
-from shoal.cluster.membership import links, probes
+from shoal.cluster.membership import links, pong_times, probes
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import safe_human_name
@@ -30,11 +30,12 @@ from shoal.cluster.voters import keepers
 
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
+TWO_PINGS_FROM_NODES = 64
+"""From this size, one random ping at a time spreads the PONG times too slowly."""
 FRESH_MS = 2000
 MAX_ENTRIES = 256
 """These take less than half of the packet size that a node accepts from a stranger."""
 ANNOUNCE_INTERVAL_MS = 50
-CLOCK_SKEW_MS = 500
 _NO_EXTENSIONS = Extensions()
 
 
@@ -109,12 +110,20 @@ def announce_changes(context: Context) -> None:
 
 
 def ping_random_node(context: Context) -> None:
-    """Sample a few nodes. Of those without a pending ping, ping the one with the oldest PONG."""
-    members = [node for node in context.view.others() if not node.handshake]
+    """Sample a few nodes. Of those without a pending ping, ping the one with the oldest PONG.
+
+    In a large cluster, most PONGs are second-hand. So we choose the link with the oldest ping instead.
+    """
+    view = context.view
+    members = [node for node in view.others() if not node.handshake]
     sample = context.rng.sample(members, min(RANDOM_PING_SAMPLE, len(members)))
     idle = [node for node in sample if node.connected and not node.ping_sent_ms]
-    if idle:
-        send_ping(context, min(idle, key=lambda node: node.pong_received_ms))
+    if pong_times.are_used(view):
+        idle.sort(key=lambda node: node.link.pinged_ms if node.link else 0)
+    else:
+        idle.sort(key=lambda node: node.pong_received_ms)
+    for node in idle[: 1 if len(view.nodes) < TWO_PINGS_FROM_NODES else 2]:
+        send_ping(context, node)
 
 
 def repeat_meet(context: Context) -> None:
@@ -196,6 +205,7 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
         context.header(outdated_handoffs.flags_for(context, receiver)),
         _entries(context, receiver, _usual_entries(context)),
         _extensions_for(context, receiver),
+        pong_times.build(context.view, receiver),
     )
 
 
@@ -296,6 +306,8 @@ def receive(context: Context, sender: Node, message: Ping) -> None:
                 _add_node(context, entry, sender)
         elif not node.is_myself and node is not sender:
             _update_node(context, node, entry)
+    if message.pong_times is not None:
+        pong_times.receive(context, sender, message.pong_times)
     _receive_names(context, sender, message)
     _receive_extensions(context, sender, message.extensions)
     if sender.counts_absence and message.extensions.shard_id:
@@ -353,10 +365,7 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
         if probes.is_reached(entry) and (entry.ip, entry.bus_port) != (node.ip, node.bus_port):
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
-    pong_ms = entry.pong_received * 1000 - context.view.unix_offset_ms
-    is_plausible = node.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS
-    if is_plausible and not node.ping_sent_ms and not node.fail_reports:
-        node.pong_received_ms = pong_ms
+    pong_times.adopt(context, node, entry.pong_received * 1000 - context.view.unix_offset_ms)
 
 
 def _receive_names(context: Context, sender: Node, message: Ping) -> None:

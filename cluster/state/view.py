@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import field
 from functools import cache
-from typing import Final
+from hashlib import sha256
+from typing import Final, NamedTuple
 
 from shoal.cluster.bus.messages import MessageType, NodeFlag
 from shoal.cluster.slot_sets import (
@@ -249,6 +250,13 @@ def _to_flags(*bits: bool) -> NodeFlag:
     return NodeFlag(sum(bit << position for position, bit in enumerate(bits)))
 
 
+class Roster(NamedTuple):
+    """The members in the order of their IDs. Nodes with equal digests can name a member by its position."""
+
+    members: tuple[Node, ...]
+    digest: int
+
+
 @dataclass(slots=True)
 class Release:
     """A slot that waits for the answer to ping number `ping` on `link` (see releases.py)."""
@@ -271,6 +279,7 @@ class ClusterView(Variables):
     nodes: dict[str, Node] = field(default_factory=dict)
     failing: list[Node] = field(default_factory=list)
     """The nodes with PFAIL or FAIL, so that handling a packet needs no scan. `set_failure` maintains it."""
+    cached_roster: Roster | None = None
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
     assigned_bits: int = 0
     unclaimed_bits: int = 0
@@ -472,19 +481,28 @@ class ClusterView(Variables):
 
     # Members
 
+    def roster(self) -> Roster:
+        if self.cached_roster is None:
+            ids = sorted(node.id for node in self.nodes.values() if not node.handshake)
+            digest = int.from_bytes(sha256("".join(ids).encode()).digest()[:8])
+            self.cached_roster = Roster(tuple(self.nodes[each] for each in ids), digest)
+        return self.cached_roster
+
     def add(self, node: Node) -> None:
+        self.cached_roster = None
         self.nodes[node.id] = node
 
     def rename(self, node: Node, new_id: str) -> None:
         """Change a node's id, after a handshake or a hard reset."""
         del self.nodes[node.id]
         node.id = new_id
-        self.nodes[new_id] = node
+        self.add(node)
 
     def remove(self, node: Node) -> None:
         """Remove `node` with its slots and its failure reports. The caller closes its links."""
         self.unassign(node.slot_bits)
         del self.nodes[node.id]
+        self.cached_roster = None
         if node.is_failing:
             self.failing.remove(node)
         for replica in node.replicas:

@@ -80,7 +80,7 @@ def test_a_command_ends_the_rest_and_a_ping_does_not():
 def test_the_polls_of_a_tool_do_not_end_the_rest():
     cluster = resting_cluster((0,))
     client = cluster.connect(cluster.nodes[0])
-    cluster.run(100)
+    cluster.run(1100)
     until_all_rest(cluster)
     for command in ("INFO", "DBSIZE", "CLUSTER NODES", "CLUSTER INFO"):
         client.send(tuple(command.split()))

@@ -53,7 +53,7 @@ def test_members_need_no_further_meet_to_prove_that_they_know_each_other(world):
     assert all(node.knows_us for host in world.hosts for node in host.view.others())
 
 
-def test_a_ping_examines_only_the_nodes_in_its_gossip_and_in_that_of_the_reply(world, monkeypatch):
+def test_apart_from_the_pong_times_a_ping_examines_only_the_nodes_in_its_gossip(world, monkeypatch):
     settle(world)
     sender, receiver = world.hosts[:2]
     world.run(1000)
@@ -66,11 +66,35 @@ def test_a_ping_examines_only_the_nodes_in_its_gossip_and_in_that_of_the_reply(w
         examined.add(node)
         return object.__getattribute__(node, name)
 
+    monkeypatch.setattr("shoal.cluster.membership.pong_times.MIN_NODES", 1000)
     monkeypatch.setattr(Node, "__getattribute__", examine)
     effects = receiver.machine.step(event, world.now_ms)
     receiver.machine.timer_deadline()
     assert [type(effect) for effect in effects] == [fx.Send]
     assert len(examined) <= 2 * len(ping.gossip) + 3  # the sender, the receiver and its replica
+
+
+def test_an_idle_node_needs_few_pings_but_a_silent_one_is_replaced_in_time(world):
+    settle(world)
+    silent = world.hosts[0]
+    replica = world.find(silent.view.myself.replicas[0].id)
+    world.freeze(silent)
+    world.run(TIMEOUT_MS)
+    pings = sum(ping.kind is MessageType.PING for host in world.hosts for ping in host.sent(Ping))
+    assert pings / len(world.hosts) / (TIMEOUT_MS / 1000) < 1.7
+    world.until(lambda: replica.view.myself.is_primary, limit_ms=TIMEOUT_MS // 2 + 300)
+
+
+def test_slow_elections_of_many_shards_take_turns(world, monkeypatch):
+    settle(world)
+    monkeypatch.setattr("tests.cluster.world.LATENCY_MS", 300)
+    victims = world.hosts[: len(world.hosts) // 6]
+    replicas = [world.find(host.view.myself.replicas[0].id) for host in victims]
+    epoch = world.hosts[-1].view.current_epoch
+    for host in victims:
+        world.crash(host)
+    world.until(lambda: all(host.view.myself.is_primary for host in replicas), limit_ms=TIMEOUT_MS)
+    assert max(host.view.current_epoch for host in replicas) <= epoch + len(victims) + 2
 
 
 def test_ticks_get_rarer_as_their_cost_grows(world):

@@ -17,7 +17,8 @@ STEP_MS = 0.3
 SEND_MS = 0.08
 CONNECT_MS = 0.4
 GOSSIP_ENTRY_MS = 0.003
-"""For the sender, and again for the receiver."""
+PONG_TIME_MS = 0.0003
+"""Both for the sender, and again for the receiver."""
 TICK_MS_PER_NODE = 0.002
 SAVE_MS_PER_NODE = 0.008
 FSYNC_MS = 2.0
@@ -41,4 +42,7 @@ def step_ms(event: Event, effects: Iterable[Effect], nodes: int) -> float:
 
 
 def _gossip_ms(message: Message) -> float:
-    return GOSSIP_ENTRY_MS * len(message.gossip) if isinstance(message, Ping) else 0
+    if not isinstance(message, Ping):
+        return 0
+    times = message.pong_times.times if message.pong_times else ()
+    return GOSSIP_ENTRY_MS * len(message.gossip) + PONG_TIME_MS * len(times)

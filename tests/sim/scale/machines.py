@@ -58,7 +58,7 @@ class Machines:
         self.scheduler.now = START_MS
         self.sent_bytes: Counter[Host] = Counter()
         self.busy_ms: Counter[Host] = Counter()
-        self._sizes: dict[tuple[int, bool], int] = {}
+        self._sizes: dict[tuple[int, bool, bool], int] = {}
         settings = ClusterSettings(node_timeout_ms=node_timeout_ms, tcp_port=PORT, bus_port=BUS_PORT)
         members = [node for shard in range(shards) for node in self._shard(shard, shards)]
         self.hosts = [self._start(at, members, settings) for at in range(len(members))]
@@ -83,7 +83,8 @@ class Machines:
             if not node.is_myself:
                 node.link = host.view.links[number] = Link(number, node, created_ms, connected=True)
                 node.was_connected = node.extensions_supported = node.has_our_extensions = True
-                age_ms = self.rng.randrange(settings.node_timeout_ms // 3)
+                node.counts_absence = node.allows_early_replacement = True
+                age_ms = self.rng.randrange(settings.node_timeout_ms // 10)
                 node.pong_received_ms = node.data_received_ms = START_MS - age_ms
         host.machine._context.last_link = len(members)
         progress = ReplicationProgress(OFFSET, myself.primary is not None, START_MS)
@@ -157,7 +158,7 @@ class Machines:
         """The bytes on the wire. Encoding is slow, so each shape of a ping is encoded only once."""
         if not isinstance(message, Ping):
             return len(encode(message))
-        shape = len(message.gossip), message.extensions.shard_id is None
+        shape = len(message.gossip), message.extensions.shard_id is None, message.pong_times is None
         if shape not in self._sizes:
             self._sizes[shape] = len(encode(message))
         return self._sizes[shape]
