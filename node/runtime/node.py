@@ -236,7 +236,7 @@ class NodeRuntime:
             if not server.effects:
                 break
         if self._boot_note is not None:
-            self._boot_note.check()
+            self._boot_note.end_turn()
         if self.rest.is_idle:
             self.rest.update()
         cluster = server.cluster

@@ -51,6 +51,12 @@ class BootNote:
         if self._exists and not self._server.aof.has_all_writes:
             self._delete()
 
+    def end_turn(self) -> None:
+        """`check`, and replace a missing note now. A kill before the next tick would leave us incomplete."""
+        self.check()
+        if not self._exists and self._server.durable is not None:
+            self.tick()
+
     def tick(self) -> None:
         server, now_ms = self._server, self._server.keyspace.steady_ms
         state = server.cluster.machine.terms if server.cluster is not None else None
