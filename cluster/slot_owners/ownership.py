@@ -314,7 +314,9 @@ def receive_role(context: Context, sender: Node, header: Header, shard_id: str |
         context.persist()
     if primary is not None and primary is not sender and sender.primary is not primary:
         context.view.make_replica(sender, primary)
-        if primary.is_primary:
+        # If we have missed that the primary changed shards, the marks that name its old one must stay.
+        is_shard_current = shard_id in (None, primary.shard_id) or primary.has_made_up_shard
+        if primary.is_primary and is_shard_current:
             open_slots.follow_failover(context, primary)
         context.changed()
         context.persist(fsync=primary.is_myself)  # after an empty restart, we must know whom to wait for

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import Extensions, FailoverAuthRequest, MessageType, Ping, Update
+from shoal.cluster.bus.messages import Extensions, FailoverAuthRequest, MessageType, NodeFlag, Ping, Update
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.nodes_conf import config_file
 from shoal.cluster.state.saved import saved_config
@@ -451,3 +452,12 @@ def test_a_promotion_clears_the_fail_flag_of_a_replica(by_update: bool) -> None:
         stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
     assert stage.view.nodes[D].owns_slots
     assert not stage.view.nodes[D].fail
+
+
+def test_a_mark_does_not_follow_a_former_replica_of_its_target_that_leads_another_shard() -> None:
+    stage = Stage(B)
+    assert stage.ask(ev.SetSlotMigrating(6000, A)) == "OK"
+    demoted = stage.ping(C, replica_of=D, flags=NodeFlag.REPLICA, current_epoch=6, config_epoch=6)
+    stage.receive(C, replace(demoted, extensions=Extensions(shard_id=C)))
+    assert stage.view.slot_owner[16383].id == D
+    assert stage.view.migrating[6000].id == A
