@@ -1,7 +1,7 @@
 """The time for which a step keeps a real node busy. Each simulated node has a core of its own.
 
-The costs per gossip entry and per node are timings of that code on an Intel Xeon at 2 GHz. The fixed costs
-are fitted to the idle phase of `tests.bench.large_cluster` there. Only the wait for an fsync is assumed.
+The costs per gossip entry, tick and save are timings of that code on an Intel Xeon at 2 GHz. The others are
+estimates from profiles of real nodes, and the wait for an fsync is assumed.
 No step is batched, so bursts cost more than on a real node.
 """
 
