@@ -104,9 +104,11 @@ def _has(context: Context, news: Record, node: Node) -> bool:
 def add(context: Context, news: Record, *, fsync: bool = True) -> None:
     """Only a cluster with a layout has a record."""
     view, old = context.view, context.view.record
-    if view.spec is None or (merged := old.merge(news)) == old:
+    if view.spec is None:
         return
-    if (new := _without_former_shards(view, merged)) == old:
+    # Prune even if nothing is new. Otherwise we would exchange copies for ever with peers that have pruned.
+    new = _without_former_shards(view, old.merge(news))
+    if new == old:
         return
     view.record = new
     context.persist(fsync=fsync)

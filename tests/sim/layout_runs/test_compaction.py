@@ -6,6 +6,8 @@ import pytest
 
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.settings import Layout
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.voters import compaction
 from shoal.cluster.voters.compaction import MAX_MOVES
 from shoal.node.server.cluster.migration.journal import Journal
@@ -49,6 +51,15 @@ def test_the_record_stays_small_and_compacted_slots_move_again():
         move_each(fleet, range(2 * MAX_MOVES), target)
         assert len(agreed_record(fleet).moves) <= MAX_MOVES
     assert fleet.ask(first, "GET", tag_of(0)) == "kept"
+
+
+def test_the_copies_converge_when_only_one_has_a_former_shard():
+    fleet = paused_fleet(3, Layout(3, 0))
+    node = fleet.nodes[0]
+    former_shard = "f" * 40
+    node.view.record = node.view.record.merge(Record({former_shard: ShardEntry(Term(1, node.id))}))
+    fleet.run(QUIET_MS)
+    assert former_shard not in agreed_record(fleet).shards
 
 
 @pytest.mark.parametrize("has_rule", [True, False])
