@@ -19,7 +19,6 @@ To drive it:
 
 from __future__ import annotations
 
-from math import inf
 from random import Random
 
 from shoal.cluster import admin, packets, rest
@@ -66,12 +65,11 @@ from shoal.cluster.failover import (
     failure_detection,
     fast_failover,
     manual_failover,
-    replica_migration,
     resignation,
     shard_data,
 )
 from shoal.cluster.layout import calls, joining, returning, rollouts, specs, upkeep
-from shoal.cluster.membership import gossip, hostnames, links, newcomer, pong_times, vacancies
+from shoal.cluster.membership import gossip, hostnames, links, newcomer
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
@@ -85,11 +83,8 @@ from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.upkeep import LayoutPlan
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import agreement, compaction, keepers
-
-CRON_MS = 100
-SWEEP_MS_PER_NODE = 10
-"""A sweep runs the periodic rules that examine every node. Its interval grows with its cost."""
+from shoal.cluster.ticks import Ticker
+from shoal.cluster.voters import keepers
 
 
 class ClusterMachine:
@@ -116,9 +111,7 @@ class ClusterMachine:
         self._context.data_shard = data_shard
         self._fresh = saved is None
         self._started = False
-        self._last_cron_ms = 0
-        self._last_sweep_ms = 0
-        self._last_random_ping_ms = 0
+        self._ticker = Ticker(self._context)
         _apply_settings(self._context)
 
     # Reading
@@ -266,36 +259,12 @@ class ClusterMachine:
         return rest.has_own_work(self._context)
 
     def next_deadline(self, *, is_resting: bool = False) -> int:
-        """When the next `Tick` is due. This is at most `rest.longest_pause_ms` away, or else `CRON_MS`."""
-        context = self._context
-        sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_resting)
-        due = max(self._last_cron_ms + CRON_MS, min(sweep_ms, self._random_ping_due_ms()))
-        for node in context.view.nodes.values():
-            if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
-                due = min(due, suspect_ms)
-        return int(min(due, self.timer_deadline()))
+        """When the next `Tick` is due. This scans all nodes."""
+        return self._ticker.next_deadline(is_resting=is_resting)
 
     def timer_deadline(self) -> float:
-        """When a protocol that this node is in, such as an election, needs a `Tick`.
-
-        Between ticks, a driver needs to watch only this. A new ping cannot time out before the next tick.
-        """
-        context = self._context
-        due = min(election.deadline_ms(context), context.manual.until_ms or inf)
-        if context.announcement.is_pending:
-            due = min(due, gossip.announcement_due_ms(context))
-        if rest.has_own_work(context):
-            due = min(due, self._last_cron_ms + CRON_MS)
-        return due
-
-    def _random_ping_due_ms(self) -> int:
-        if pong_times.are_used(self.view):  # they must spread within half of even a short node timeout
-            return self._last_random_ping_ms + rest.longest_pause_ms(self._context)
-        return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
-
-    def _sweep_interval_ms(self, is_resting: bool) -> int:
-        longest_ms = rest.longest_pause_ms(self._context)
-        return longest_ms if is_resting else min(longest_ms, SWEEP_MS_PER_NODE * len(self.view.nodes))
+        """The only deadline that a step can bring forward. This is cheap."""
+        return self._ticker.timer_deadline()
 
     # Stepping
 
@@ -306,10 +275,10 @@ class ClusterMachine:
         context.begin(now_ms)
         if not self._started:
             self._start()
-        cluster_state.notice_suspension(context, self._last_cron_ms or now_ms)
+        cluster_state.notice_suspension(context, self._ticker.last_cron_ms or now_ms)
         match event:
             case Tick():
-                self._on_tick(event)
+                self._ticker.tick(event)
             case MessageReceived():
                 packets.receive(context, event)
             case ReplicationProgress():
@@ -421,54 +390,6 @@ class ClusterMachine:
         open_slots.replicate(context)
         if context.topology_changed:
             context.emit(TopologyChanged())
-
-    def _on_tick(self, tick: Tick) -> None:
-        context = self._context
-        failure_detection.detect(context)
-        manual_failover.expire(context)
-        if context.now_ms - self._last_cron_ms < CRON_MS:
-            return
-        self._last_cron_ms = context.now_ms
-        if context.now_ms >= self._random_ping_due_ms():
-            self._last_random_ping_ms = context.now_ms
-            gossip.ping_random_node(context)
-        interval_ms = self._sweep_interval_ms(tick.is_resting)
-        if tick.is_resting or context.now_ms - self._last_sweep_ms >= interval_ms:
-            self._sweep(interval_ms)
-        links.connect_missing(context)
-        handoffs.ping_uninformed(context)
-        manual_failover.announce(context)
-        reports.announce(context)
-        resignation.advance(context)
-
-    def _sweep(self, interval_ms: int) -> None:
-        """Run the periodic rules that examine every node. The next sweep follows after `interval_ms`."""
-        context = self._context
-        data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
-        self._last_sweep_ms = context.now_ms
-        context.record_changes()
-        if context.terms is not None:
-            terms.update_nodes(context, context.terms)
-        terms.drop_stale_members(context)
-        agreement.advance(context)
-        if context.settings.replaces_lost_nodes:
-            vacancies.advance(context)
-            newcomer.advance(context)
-        if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
-            joining.advance(context)
-        specs.advance(context)
-        keepers.follow_voters(context)
-        compaction.advance(context)
-        keepers.spread(context)
-        upkeep.advance(context)
-        rollouts.advance(context)
-        failure_detection.expire_reports(context)
-        links.expire_handshakes(context)
-        links.recycle_stalled(context)
-        gossip.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))
-        gossip.repeat_meet(context)
-        replica_migration.watch_orphans(context)
-        replica_migration.migrate(context)
 
     def _start(self) -> None:
         context = self._context

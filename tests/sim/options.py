@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
-from shoal.cluster.machine import CRON_MS
 from shoal.cluster.settings import Layout
+from shoal.cluster.ticks import CRON_MS
 from tests.sim.filler import FULL_DIRECTIVES
 from tests.sim.nodes.node import PORT
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster import machine
+from shoal.cluster import ticks
 from shoal.cluster.layout import resizing
 from shoal.cluster.membership import gossip
 from shoal.node.runtime import node as runtime
@@ -15,7 +15,7 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
     """Return the attributes to replace, each with its owner and its new value."""
     return [
         # Periodic work and polling follow the run's tick.
-        (machine, "CRON_MS", tick_ms),
+        (ticks, "CRON_MS", tick_ms),
         (runtime, "CRON_SECONDS", tick_ms / 1000),
         (gossip, "RANDOM_PING_EVERY_MS", 10 * tick_ms),
         (primary_link, "MAX_RETRY_MS", max(tick_ms, primary_link.MAX_RETRY_MS)),

@@ -93,7 +93,7 @@ def test_the_polls_of_a_tool_do_not_end_the_rest():
 def test_an_idle_node_ticks_with_its_cluster_until_a_client_writes(
     monkeypatch, sweep_ms_per_node, ticks_per_second
 ):
-    monkeypatch.setattr("shoal.cluster.machine.SWEEP_MS_PER_NODE", sweep_ms_per_node)
+    monkeypatch.setattr("shoal.cluster.ticks.SWEEP_MS_PER_NODE", sweep_ms_per_node)
     cluster = resting_cluster((0, 0, 1))
     (node,) = cluster.shards[0]
     cluster.shards[2][1].kill()

@@ -7,8 +7,8 @@ import pytest
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import MessageType, Ping
-from shoal.cluster.machine import CRON_MS
 from shoal.cluster.state.view import Node
+from shoal.cluster.ticks import CRON_MS
 from tests.cluster.world import PORT, ClusterWorld, Host, has_converged, knows_all
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import permutations
 
-from shoal.cluster.machine import CRON_MS
+from shoal.cluster.ticks import CRON_MS
 from tests.sim.nodes.cluster import Cluster
 
 

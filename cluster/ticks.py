@@ -1,0 +1,128 @@
+"""The periodic rules of the cluster state machine, and when each is due.
+
+Timeouts are checked in every tick, cheap rules at most every `CRON_MS`, and the others in a sweep.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from shoal.cluster import rest
+from shoal.cluster.durable import terms
+from shoal.cluster.events import (
+    Tick,
+)
+from shoal.cluster.failover import (
+    data_age,
+    election,
+    failure_detection,
+    manual_failover,
+    replica_migration,
+    resignation,
+)
+from shoal.cluster.layout import joining, rollouts, specs, upkeep
+from shoal.cluster.membership import gossip, links, newcomer, pong_times, vacancies
+from shoal.cluster.sentinel import reports
+from shoal.cluster.slot_owners import handoffs
+from shoal.cluster.state.context import Context
+from shoal.cluster.voters import agreement, compaction, keepers
+
+CRON_MS = 100
+SWEEP_MS_PER_NODE = 10
+"""A sweep runs the periodic rules that examine every node. Its interval grows with its cost."""
+
+
+class Ticker:
+    """Schedules and runs the periodic rules of one node."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self.last_cron_ms = 0
+        """When the cheap rules last ran, or 0."""
+        self._last_sweep_ms = 0
+        self._last_random_ping_ms = 0
+
+    def next_deadline(self, *, is_resting: bool) -> int:
+        """When the next `Tick` is due. This is at most `rest.longest_pause_ms` away, or else `CRON_MS`."""
+        context = self._context
+        sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_resting)
+        due = max(self.last_cron_ms + CRON_MS, min(sweep_ms, self._random_ping_due_ms()))
+        for node in context.view.nodes.values():
+            if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
+                due = min(due, suspect_ms)
+        return int(min(due, self.timer_deadline()))
+
+    def timer_deadline(self) -> float:
+        """When a protocol that this node is in, such as an election, needs a `Tick`.
+
+        Between ticks, a driver needs to watch only this. A new ping cannot time out before the next tick.
+        """
+        context = self._context
+        due = min(election.deadline_ms(context), context.manual.until_ms or inf)
+        if context.announcement.is_pending:
+            due = min(due, gossip.announcement_due_ms(context))
+        if rest.has_own_work(context):
+            due = min(due, self.last_cron_ms + CRON_MS)
+        return due
+
+    def _random_ping_due_ms(self) -> int:
+        if pong_times.are_used(
+            self._context.view
+        ):  # they must spread within half of even a short node timeout
+            return self._last_random_ping_ms + rest.longest_pause_ms(self._context)
+        return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
+
+    def _sweep_interval_ms(self, is_resting: bool) -> int:
+        longest_ms = rest.longest_pause_ms(self._context)
+        return (
+            longest_ms if is_resting else min(longest_ms, SWEEP_MS_PER_NODE * len(self._context.view.nodes))
+        )
+
+    def tick(self, tick: Tick) -> None:
+        """Run the rules that are due."""
+        context = self._context
+        failure_detection.detect(context)
+        manual_failover.expire(context)
+        if context.now_ms - self.last_cron_ms < CRON_MS:
+            return
+        self.last_cron_ms = context.now_ms
+        if context.now_ms >= self._random_ping_due_ms():
+            self._last_random_ping_ms = context.now_ms
+            gossip.ping_random_node(context)
+        interval_ms = self._sweep_interval_ms(tick.is_resting)
+        if tick.is_resting or context.now_ms - self._last_sweep_ms >= interval_ms:
+            self._sweep(interval_ms)
+        links.connect_missing(context)
+        handoffs.ping_uninformed(context)
+        manual_failover.announce(context)
+        reports.announce(context)
+        resignation.advance(context)
+
+    def _sweep(self, interval_ms: int) -> None:
+        """Run the periodic rules that examine every node. The next sweep follows after `interval_ms`."""
+        context = self._context
+        data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
+        self._last_sweep_ms = context.now_ms
+        context.record_changes()
+        if context.terms is not None:
+            terms.update_nodes(context, context.terms)
+        terms.drop_stale_members(context)
+        agreement.advance(context)
+        if context.settings.replaces_lost_nodes:
+            vacancies.advance(context)
+            newcomer.advance(context)
+        if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
+            joining.advance(context)
+        specs.advance(context)
+        keepers.follow_voters(context)
+        compaction.advance(context)
+        keepers.spread(context)
+        upkeep.advance(context)
+        rollouts.advance(context)
+        failure_detection.expire_reports(context)
+        links.expire_handshakes(context)
+        links.recycle_stalled(context)
+        gossip.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))
+        gossip.repeat_meet(context)
+        replica_migration.watch_orphans(context)
+        replica_migration.migrate(context)
