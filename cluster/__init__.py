@@ -6,7 +6,7 @@ Start with machine.py, or with the failover transcript in docs/internals/cluster
   subcommand to the rules. ticks.py runs the periodic ones, and rest.py says when ticks may be rare.
 - The rules: `membership`, `failover`, `slot_owners`, `durable`, `voters`, `sentinel`, `layout`.
 - What they change: `state`. Its formats: `bus`, `nodes_conf`.
-- For clients: slots, slot_sets, routing, reports. For the tool too: plans.
+- For clients: slots, slot_sets, routing, addressing, reports. For the tool too: plans.
 
 This package imports nothing from `shoal.node` or `shoal.cli`. It uses no sockets, files or clocks, and its
 only randomness is the generator that the caller passes in.

@@ -484,6 +484,7 @@ def _apply_settings(context: Context) -> None:
     me, settings = context.myself, context.settings
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
+    me.client_address = settings.client_address
     me.zone = safe_zone(settings.availability_zone)
     me.nofailover = settings.replica_no_failover
     me.wants_no_data = settings.witness

@@ -1,8 +1,8 @@
 """The replies of CLUSTER NODES, SLOTS, SHARDS, INFO and LINKS.
 
 Each is computed from the view and returned as plain values. Shape and field order match Redis 7.0, because
-clients and tools parse them. A dict becomes a map in RESP3 and a flat list in RESP2. With `tls`, the reply
-has TLS ports.
+clients and tools parse them. A dict becomes a map in RESP3 and a flat list in RESP2. The `Addressing` of
+the client's connection chooses each node's address.
 
 Source: Redis 7.0 command reference for the named commands.
 """
@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter, itemgetter
 from typing import TypeAlias, Union
 
+from shoal.cluster.addressing import PEER_ADDRESSING, Addressing
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.nodes_conf.config_file import flag_names, format_open_slots, format_slots
-from shoal.cluster.routing import endpoint_of, port_of
 from shoal.cluster.state.saved import saved_config
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass
@@ -46,20 +46,25 @@ class LinkBuffer:
     used: int = 0
 
 
-def cluster_nodes(view: ClusterView, *, tls: bool = False) -> bytes:
+def cluster_nodes(view: ClusterView, addressing: Addressing = PEER_ADDRESSING) -> bytes:
     """CLUSTER NODES: the lines of nodes.conf without its auxiliary fields, handshakes included."""
-    return "".join(f"{node_line(view, node, tls=tls)}\n" for node in view.nodes.values()).encode("ascii")
+    return "".join(f"{node_line(view, node, addressing)}\n" for node in view.nodes.values()).encode("ascii")
 
 
-def cluster_replicas(view: ClusterView, primary: Node, *, tls: bool = False) -> list[Value]:
+def cluster_replicas(
+    view: ClusterView, primary: Node, addressing: Addressing = PEER_ADDRESSING
+) -> list[Value]:
     """CLUSTER REPLICAS: a line for each replica of `primary`."""
-    return [node_line(view, replica, tls=tls).encode("ascii") for replica in primary.replicas]
+    return [node_line(view, replica, addressing).encode("ascii") for replica in primary.replicas]
 
 
-def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
+def node_line(view: ClusterView, node: Node, addressing: Addressing = PEER_ADDRESSING) -> str:
     """One line of CLUSTER NODES. A replica is shown with its primary's config epoch."""
+    address = f"{addressing.ip(node)}:{addressing.port(node)}@{node.bus_port}"
+    if hostname := addressing.hostname(node):
+        address += f",{hostname}"
     line = (
-        f"{node.id} {node.ip}:{port_of(node, tls=tls)}@{node.bus_port}{node.hostname and ','}{node.hostname}"
+        f"{node.id} {address}"
         f" {flag_names(node.flags)} {'-' if node.primary is None else node.primary.id}"
         f" {view.unix_ms(node.ping_sent_ms)} {view.unix_ms(node.pong_received_ms)}"
         f" {node.shard_primary.config_epoch} {'connected' if node.connected else 'disconnected'}"
@@ -71,14 +76,14 @@ def node_line(view: ClusterView, node: Node, *, tls: bool = False) -> str:
     return line
 
 
-def cluster_slots(view: ClusterView, preferred_endpoint_type: str, *, tls: bool = False) -> list[Value]:
+def cluster_slots(view: ClusterView, addressing: Addressing) -> list[Value]:
     """CLUSTER SLOTS: first, last, the primary, then the replicas that have data and are not failed."""
     described: dict[str, list[Value]] = {}
     ranges: list[Value] = []
     for first, last, owner in _owned_ranges(view):
         if owner.id not in described:
             members = [owner, *filter(_has_data, _replicas_of(owner))]
-            described[owner.id] = [_slots_entry(node, preferred_endpoint_type, tls) for node in members]
+            described[owner.id] = [_slots_entry(node, addressing) for node in members]
         ranges.append([first, last, *described[owner.id]])
     return ranges
 
@@ -97,21 +102,21 @@ def _has_data(replica: Node) -> bool:
     return not replica.fail and replica.replication_offset != 0
 
 
-def _slots_entry(node: Node, preferred_endpoint_type: str, tls: bool) -> list[Value]:
+def _slots_entry(node: Node, addressing: Addressing) -> list[Value]:
     """Endpoint (None for an unknown one), port, id, and then any other addresses and the zone."""
     others: dict[bytes, Value] = {}
-    if preferred_endpoint_type != "ip":
-        others[b"ip"] = node.ip.encode("ascii")
-    if preferred_endpoint_type != "hostname" and node.hostname:
-        others[b"hostname"] = node.hostname.encode("ascii")
+    if addressing.endpoint_type != "ip":
+        others[b"ip"] = addressing.ip(node).encode("ascii")
+    if addressing.endpoint_type != "hostname" and (hostname := addressing.hostname(node)):
+        others[b"hostname"] = hostname.encode("ascii")
     if node.zone:
         others[b"availability-zone"] = node.zone.encode("ascii")
-    unknown = preferred_endpoint_type == "unknown-endpoint"
-    endpoint = None if unknown else endpoint_of(node, preferred_endpoint_type).encode("ascii")
-    return [endpoint, port_of(node, tls=tls), node.id.encode("ascii"), others]
+    unknown = addressing.endpoint_type == "unknown-endpoint"
+    endpoint = None if unknown else addressing.endpoint(node).encode("ascii")
+    return [endpoint, addressing.port(node), node.id.encode("ascii"), others]
 
 
-def cluster_shards(view: ClusterView, preferred_endpoint_type: str) -> list[Value]:
+def cluster_shards(view: ClusterView, addressing: Addressing) -> list[Value]:
     """CLUSTER SHARDS: each primary with its slots as flat pairs, and all nodes of its shard.
 
     A failed primary that was replaced stays in its shard, after the other nodes.
@@ -124,22 +129,23 @@ def cluster_shards(view: ClusterView, preferred_endpoint_type: str) -> list[Valu
     return [
         {
             b"slots": [bound for pair in primary.slot_ranges() for bound in pair],
-            b"nodes": [_shards_entry(node, preferred_endpoint_type) for node in members],
+            b"nodes": [_shards_entry(node, addressing) for node in members],
         }
         for primary, members in shards.items()
     ]
 
 
-def _shards_entry(node: Node, preferred_endpoint_type: str) -> dict[bytes, Value]:
+def _shards_entry(node: Node, addressing: Addressing) -> dict[bytes, Value]:
     entry: dict[bytes, Value] = {b"id": node.id.encode("ascii")}
-    if node.tcp_port:
-        entry[b"port"] = node.tcp_port
-    if node.tls_port:
-        entry[b"tls-port"] = node.tls_port
-    entry[b"ip"] = node.ip.encode("ascii")
-    entry[b"endpoint"] = endpoint_of(node, preferred_endpoint_type).encode("ascii")
-    if node.hostname:
-        entry[b"hostname"] = node.hostname.encode("ascii")
+    tcp_port, tls_port = addressing.ports(node)
+    if tcp_port:
+        entry[b"port"] = tcp_port
+    if tls_port:
+        entry[b"tls-port"] = tls_port
+    entry[b"ip"] = addressing.ip(node).encode("ascii")
+    entry[b"endpoint"] = addressing.endpoint(node).encode("ascii")
+    if hostname := addressing.hostname(node):
+        entry[b"hostname"] = hostname.encode("ascii")
     entry[b"role"] = b"replica" if node.is_replica else b"master"
     entry[b"replication-offset"] = node.replication_offset
     entry[b"health"] = _health(node)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -24,7 +25,6 @@ class RoutingSettings(Protocol):
 
     allow_reads_when_down: bool
     allow_pubsubshard_when_down: bool
-    preferred_endpoint_type: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +60,8 @@ class Moved:
     slot: int
     node: Node
 
-    def error_text(self, preferred_endpoint_type: str, *, tls: bool = False) -> str:
-        return f"MOVED {self.slot} {address_of(self.node, preferred_endpoint_type, tls=tls)}"
+    def error_text(self, addressing: Addressing) -> str:
+        return f"MOVED {self.slot} {addressing.address(self.node)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +71,8 @@ class Ask:
     slot: int
     node: Node
 
-    def error_text(self, preferred_endpoint_type: str, *, tls: bool = False) -> str:
-        return f"ASK {self.slot} {address_of(self.node, preferred_endpoint_type, tls=tls)}"
+    def error_text(self, addressing: Addressing) -> str:
+        return f"ASK {self.slot} {addressing.address(self.node)}"
 
 
 class Refusal(Enum):
@@ -85,8 +85,8 @@ class Refusal(Enum):
     TRY_AGAIN = "TRYAGAIN Multiple keys request during rehashing of slot"
     HOME_IS_OPEN = "TRYAGAIN The home slot of this database is open for a migration key by key"
 
-    def error_text(self, preferred_endpoint_type: str = "ip", *, tls: bool = False) -> str:
-        """The error text. The arguments only match the signature in `Moved` and `Ask`."""
+    def error_text(self, addressing: Addressing) -> str:
+        """The error text. The argument only matches the signature in `Moved` and `Ask`."""
         return self.value
 
 
@@ -189,26 +189,6 @@ def sole_owner(view: ClusterView) -> Node | None:
     """The primary that owns all slots, if there is one."""
     owner = view.slot_owner[0]
     return owner if owner is not None and owner.slot_count == SLOT_COUNT else None
-
-
-def address_of(node: Node, preferred_endpoint_type: str, *, tls: bool = False) -> str:
-    """`host:port` as redirections print it."""
-    return f"{endpoint_of(node, preferred_endpoint_type)}:{port_of(node, tls=tls)}"
-
-
-def endpoint_of(node: Node, preferred_endpoint_type: str) -> str:
-    """The host for clients to use. `?` is an unset hostname; empty means the host they connected to."""
-    match preferred_endpoint_type:
-        case "hostname":
-            return node.hostname or "?"
-        case "unknown-endpoint":
-            return ""
-    return node.ip
-
-
-def port_of(node: Node, *, tls: bool) -> int:
-    """The node's TLS or plain client port, falling back to the other kind."""
-    return (node.tls_port or node.tcp_port) if tls else (node.tcp_port or node.tls_port)
 
 
 def _open_slot(slot: int, owner: Node, request: Request, view: ClusterView) -> tuple[Node | None, bool]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
 from shoal.support.lazy_dataclasses import dataclass
 
 DEFAULT_PRIORITY = 100
@@ -69,7 +70,6 @@ class ClusterSettings:
     allow_replica_migration: bool = True
     allow_reads_when_down: bool = False
     allow_pubsubshard_when_down: bool = True
-    preferred_endpoint_type: str = "ip"
     manual_failover_timeout_ms: int = 5000
     blacklist_ttl_s: int = 60
     ping_interval_ms: int = 0
@@ -77,6 +77,7 @@ class ClusterSettings:
     announce_ip: str = ""
     announce_hostname: str = ""
     announce_human_name: str = ""
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
     availability_zone: str = ""
     has_secret: bool = False
     resolve_hostnames: bool = False

@@ -2,7 +2,8 @@
 
 Each is `u32 length` (including these eight bytes), `u16 type`, `u16 unused`, then its data, padded to eight
 bytes. Unknown types are skipped, which lets different versions of Redis and Valkey share a cluster. Type 4 is
-skipped on purpose: it is a cluster secret in Redis 8 and a client address in Valkey 8.1.
+ambiguous: it is a cluster secret in Redis 8 and a client address in Valkey. It is skipped unless it holds an
+IPv4 address, and must never be sent to Redis.
 
 Source: Redis Cluster bus, ping extensions (Redis 7.0 and later).
 """
@@ -15,12 +16,18 @@ from functools import lru_cache
 from struct import Struct, pack, unpack_from
 
 from shoal.cluster.bus.messages import Extensions, ForgottenNode, PongTimes
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress, is_ip_address
 from shoal.cluster.state.names import safe_zone
 
 HOSTNAME = 0
 HUMAN_NAME = 1
 FORGOTTEN_NODE = 2
 SHARD_ID = 3
+CLIENT_IPV4 = 4
+CLIENT_IPV6 = 5
+CLIENT_PORT = 6
+CLIENT_TLS_PORT = 7
+"""The addresses are from Valkey 8.0, and the ports from Valkey 9.0."""
 AVAILABILITY_ZONE = 8
 """From Valkey 9.1."""
 PONG_TIMES = 0x5301
@@ -60,6 +67,7 @@ def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
         parts.append(_extension(HOSTNAME, extensions.hostname.encode("ascii") + b"\0"))
     if extensions.human_name:
         parts.append(_extension(HUMAN_NAME, extensions.human_name.encode() + b"\0"))
+    parts += _encode_client_address(extensions.client_address)
     if extensions.zone:
         parts.append(_extension(AVAILABILITY_ZONE, extensions.zone.encode("ascii") + b"\0"))
     for forgotten in extensions.forgotten:
@@ -68,6 +76,17 @@ def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
     if extensions.shard_id:
         parts.append(_extension(SHARD_ID, extensions.shard_id.encode("ascii")))
     return len(parts), b"".join(parts)
+
+
+def _encode_client_address(address: ClientAddress) -> Iterator[bytes]:
+    if address.ipv4:
+        yield _extension(CLIENT_IPV4, address.ipv4.encode("ascii") + b"\0")
+    if address.ipv6:
+        yield _extension(CLIENT_IPV6, address.ipv6.encode("ascii") + b"\0")
+    if address.tcp_port:
+        yield _extension(CLIENT_PORT, address.tcp_port.to_bytes(2, "big"))
+    if address.tls_port:
+        yield _extension(CLIENT_TLS_PORT, address.tls_port.to_bytes(2, "big"))
 
 
 def encode_pong_times(vector: PongTimes) -> bytes:
@@ -101,6 +120,7 @@ def decode_extensions(tail: bytes, count: int) -> Extensions:
 def _decode(tail: bytes, count: int) -> Extensions:
     hostname = human_name = shard_id = zone = None
     forgotten: list[ForgottenNode] = []
+    client_address = NO_CLIENT_ADDRESS
     for kind, body in _split(tail, count):
         if kind == HOSTNAME:
             hostname = _text(body, _is_hostname, "hostname")
@@ -112,7 +132,23 @@ def _decode(tail: bytes, count: int) -> Extensions:
             forgotten.append(_forgotten_node(body))
         elif kind == AVAILABILITY_ZONE:  # Valkey sends any text
             zone = safe_zone(body.partition(b"\0")[0].decode("utf-8", "replace")) or None
-    return Extensions(hostname, human_name, shard_id, tuple(forgotten), zone)
+        elif CLIENT_IPV4 <= kind <= CLIENT_TLS_PORT:
+            client_address = _with_address_part(client_address, kind, body)
+    return Extensions(hostname, human_name, shard_id, tuple(forgotten), zone, client_address)
+
+
+def _with_address_part(address: ClientAddress, kind: int, body: bytes) -> ClientAddress:
+    """Add one extension to a client address. Invalid content is no error, since Redis may use the type."""
+    if kind == CLIENT_PORT:
+        return address._replace(tcp_port=int.from_bytes(body[:2], "big"))
+    if kind == CLIENT_TLS_PORT:
+        return address._replace(tls_port=int.from_bytes(body[:2], "big"))
+    text = body.partition(b"\0")[0].decode("latin-1")
+    if kind == CLIENT_IPV4 and is_ip_address(text, version=4):
+        return address._replace(ipv4=text)
+    if kind == CLIENT_IPV6 and is_ip_address(text, version=6):
+        return address._replace(ipv6=text)
+    return address
 
 
 _decode_cached = lru_cache(maxsize=CACHED_TEXTS)(_decode)

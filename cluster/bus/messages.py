@@ -13,6 +13,7 @@ from enum import IntEnum, IntFlag
 from functools import cache
 from typing import NamedTuple
 
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
 from shoal.support.lazy_dataclasses import dataclass
 
 
@@ -141,6 +142,7 @@ class Extensions:
     shard_id: str | None = None
     forgotten: tuple[ForgottenNode, ...] = ()
     zone: str | None = None
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
 
 
 class PongTimes(NamedTuple):

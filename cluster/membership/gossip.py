@@ -23,6 +23,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import data_age
 from shoal.cluster.membership import links, pong_times, probes
 from shoal.cluster.slot_owners import outdated_handoffs
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import safe_human_name
 from shoal.cluster.state.view import Node
@@ -275,7 +276,17 @@ def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
         shard_id=me.shard_id,
         forgotten=tuple(_unsent_forgotten(context, receiver)),
         zone=me.zone or None,
+        client_address=me.client_address if _supports_client_addresses(receiver) else NO_CLIENT_ADDRESS,
     )
+
+
+def _supports_client_addresses(node: Node) -> bool:
+    """Return whether the node is Shoal or Valkey 8 or later. Only those advertise the light header.
+
+    Redis 8 uses the extension type of the IPv4 address for its internal secret. It would adopt our address as
+    that secret, which anyone could then guess.
+    """
+    return node.light_header_publish
 
 
 def _unsent_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
@@ -377,6 +388,11 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
     hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")
     if (sender.hostname, sender.human_name) != (hostname, human_name):
         sender.hostname, sender.human_name = hostname, human_name
+        context.changed()
+        context.persist()
+    client_address = extensions.client_address if _supports_client_addresses(sender) else NO_CLIENT_ADDRESS
+    if sender.client_address != client_address:
+        sender.client_address = client_address
         context.changed()
         context.persist()
 

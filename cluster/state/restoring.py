@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.cluster.state.view import ClusterView, Node
 
@@ -17,7 +18,9 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     view = ClusterView(mine[0], loaded, last_vote_epoch=saved.last_vote_epoch, **saved.variables())
     view.ballot = max(saved.ballot, saved.voters.ballot)
     former_addresses = dict(saved.former_addresses)
+    client_addresses = dict(saved.client_addresses)
     for node in loaded.values():
+        node.client_address = client_addresses.get(node.id, NO_CLIENT_ADDRESS)
         node.former_address = former_addresses.get(node.id) if node.noaddr else None
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated
     for entry in saved.nodes:

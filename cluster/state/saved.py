@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import FAILING, NodeFlag
+from shoal.cluster.state.client_addresses import (
+    SavedClientAddresses,
+    format_client_addresses,
+    parse_client_addresses,
+)
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.replacements import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.variables import Variables, ids, variable
@@ -35,8 +40,8 @@ class SavedNode:
 class SavedConfig(Variables):
     """The content of nodes.conf. Exactly one node has the MYSELF flag.
 
-    `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the last two variables in
-    its nodes.
+    `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the last three variables
+    in its nodes.
     """
 
     nodes: tuple[SavedNode, ...]
@@ -49,6 +54,10 @@ class SavedConfig(Variables):
         "formerAddresses", (), parse_addresses, format_addresses, before="replaces"
     )
     outdated: frozenset[str] = ids("outdatedReplicas", before="recent_offset")
+    client_addresses: SavedClientAddresses = variable(
+        "clientAddresses", (), parse_client_addresses, format_client_addresses, before="was_reset"
+    )
+    """Valkey keeps these in the nodes' lines, but Redis refuses a file with such fields."""
 
     @property
     def is_replica(self) -> bool:
@@ -69,6 +78,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         handoffs=tuple(view.handoffs.values()),
         former_addresses=tuple(sorted((n.id, n.former_address) for n in nodes if n.former_address)),
         outdated=frozenset(node.id for node in view.others() if node.is_outdated),
+        client_addresses=tuple((node.id, node.client_address) for node in nodes if any(node.client_address)),
         **view.variables(),
     )
     if view.recent_offset is None or not view.myself.is_replica:

@@ -24,6 +24,7 @@ from shoal.cluster.slot_sets import (
     without,
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.record import Record, Watermark
 from shoal.cluster.state.replacements import FormerAddress
@@ -71,6 +72,7 @@ class Node:
     - A node in handshake has no role.
     - `shard_id` is empty until its first packet. If that has none, we pick one and set `has_made_up_shard`.
     - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
+    - `ip` and the ports are what other nodes use. Clients may get `client_address` (see addressing.py).
     - `ping_sent_ms` is 0 when no ping is pending.
     - `knows_us` is set once a packet on the node's own link has proved it (see `gossip.repeat_meet`).
     - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
@@ -106,6 +108,7 @@ class Node:
     human_name: str = ""
     shard_id: str = ""
     zone: str = ""
+    client_address: ClientAddress = NO_CLIENT_ADDRESS
 
     is_myself: bool = False
     is_primary: bool = False

@@ -27,6 +27,7 @@ PASSIVE_COMMANDS = (
     b"dbsize",
     b"cluster info",
     b"cluster nodes",
+    b"cluster peers",
     b"cluster slots",
 )
 """Signs of life, and the polls of tools. They start no periodic work."""

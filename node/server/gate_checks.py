@@ -208,9 +208,7 @@ class GateChecks:
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":
                 session.end_transaction()
-            raise CommandError(
-                decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
-            )
+            raise CommandError(decision.error_text(self._context.addressing_for(session)))
         if request.may_span_slots and not request.is_queued and spans_slots(keys):
             self._context.statistics.cross_slot_calls[entry.spec.full_name] += 1
 

@@ -38,7 +38,7 @@ from shoal.node.server.config.portability import own_names
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
 _ABBREVIATIONS = (
-    "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC GCC ISO JSON LFU LZF MIT PGO README RESP SMB TLS UTF WSL"
+    "AMD API BSD CPU CSV TCP URL DNS HTTP EPYC GCC ISO JSON LFU LZF MIT NAT PGO README RESP SMB TLS UTF WSL"
 )
 _PLACEHOLDERS = "ARG HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pipx pytest redis-cli uv"

@@ -8,6 +8,7 @@ from typing import cast
 
 import pytest
 
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.nodes_conf.config_file import parse_config
 from shoal.cluster.reports import (
@@ -56,7 +57,7 @@ def test_nodes_are_lines_of_nodes_conf() -> None:
 
 
 def test_nodes_show_tls_clients_the_tls_port() -> None:
-    assert b" 127.0.0.2:7101@17001,peer.example " in cluster_nodes(three_nodes(), tls=True)
+    assert b" 127.0.0.2:7101@17001,peer.example " in cluster_nodes(three_nodes(), Addressing(tls=True))
 
 
 def test_replicas_are_lines_too() -> None:
@@ -71,7 +72,11 @@ def test_slots_are_ranges_with_their_nodes_in_order_of_slot() -> None:
     me: list[Value] = [b"127.0.0.1", 7000, ME.encode(), {}]
     peer: list[Value] = [b"127.0.0.2", 7001, PEER.encode(), {b"hostname": b"peer.example"}]
     replica: list[Value] = [b"127.0.0.3", 7002, REPLICA.encode(), {}]
-    assert cluster_slots(view, "ip") == [[0, 99, me, replica], [200, 202, peer], [16383, 16383, peer]]
+    assert cluster_slots(view, Addressing("ip")) == [
+        [0, 99, me, replica],
+        [200, 202, peer],
+        [16383, 16383, peer],
+    ]
 
 
 @pytest.mark.parametrize(
@@ -85,7 +90,7 @@ def test_slots_name_the_preferred_endpoint(
     endpoint_type: str, endpoint: bytes | None, others: dict[bytes, Value]
 ) -> None:
     view = three_nodes()
-    last = cast("list[Value]", cluster_slots(view, endpoint_type)[-1])
+    last = cast("list[Value]", cluster_slots(view, Addressing(endpoint_type))[-1])
     assert last[2] == [endpoint, 7001, PEER.encode(), others]
 
 
@@ -96,7 +101,7 @@ def test_slots_omit_failed_and_empty_replicas(trouble: str) -> None:
         view.nodes[REPLICA].fail = True
     else:
         view.nodes[REPLICA].replication_offset = 0
-    first = cast("list[Value]", cluster_slots(view, "ip")[0])
+    first = cast("list[Value]", cluster_slots(view, Addressing("ip"))[0])
     assert len(first) == 3
 
 
@@ -104,7 +109,9 @@ def test_shards_hold_slots_and_nodes_with_their_health() -> None:
     view = three_nodes()
     view.nodes[PEER].fail = True
     view.nodes[REPLICA].replication_offset = 0
-    mine, others = cast("list[dict[bytes, list[dict[bytes, Value]]]]", cluster_shards(view, "hostname"))
+    mine, others = cast(
+        "list[dict[bytes, list[dict[bytes, Value]]]]", cluster_shards(view, Addressing("hostname"))
+    )
     assert cast("object", [mine[b"slots"], others[b"slots"]]) == [[0, 99], [200, 202, 16383, 16383]]
     assert mine[b"nodes"] == [
         {
@@ -167,7 +174,7 @@ def test_a_replaced_primary_stays_in_its_shard() -> None:
     view = three_nodes()
     dead = Node("d" * 40, is_primary=True, fail=True, shard_id=ME)
     view.myself.shard_id, view.nodes = ME, {dead.id: dead, **view.nodes}
-    shards = cast("list[dict[bytes, list[dict[bytes, bytes]]]]", cluster_shards(view, "ip"))
+    shards = cast("list[dict[bytes, list[dict[bytes, bytes]]]]", cluster_shards(view, Addressing("ip")))
     assert [[node[b"id"].decode() for node in shard[b"nodes"]] for shard in shards] == [
         [ME, REPLICA, dead.id],
         [PEER],
@@ -256,7 +263,7 @@ def test_nodes_read_like_those_of_a_real_node(real: RealNode) -> None:
 def test_slots_and_shards_read_like_those_of_a_real_node(real: RealNode, endpoint_type: str) -> None:
     real.run("CONFIG", "SET", "cluster-preferred-endpoint-type", endpoint_type)
     view = view_of(real)
-    assert flat(cluster_slots(view, endpoint_type)) == real.run("CLUSTER", "SLOTS")
+    assert flat(cluster_slots(view, Addressing(endpoint_type))) == real.run("CLUSTER", "SLOTS")
 
     def comparable(reply: object) -> list[str]:
         return sorted(
@@ -264,7 +271,9 @@ def test_slots_and_shards_read_like_those_of_a_real_node(real: RealNode, endpoin
             for shard in cast("list[object]", reply)
         )
 
-    assert comparable(flat(cluster_shards(view, endpoint_type))) == comparable(real.run("CLUSTER", "SHARDS"))
+    assert comparable(flat(cluster_shards(view, Addressing(endpoint_type)))) == comparable(
+        real.run("CLUSTER", "SHARDS")
+    )
 
 
 @needs(REDIS7_SERVER)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.routing import (
     SERVE,
     Ask,
@@ -17,8 +18,6 @@ from shoal.cluster.routing import (
     Moved,
     Refusal,
     Request,
-    address_of,
-    port_of,
     route,
     route_blocked,
 )
@@ -212,7 +211,7 @@ def test_keys_are_looked_up_only_while_their_slot_is_open() -> None:
     ],
 )
 def test_refusals_have_the_texts_clients_match(decision: Refusal, text: str) -> None:
-    assert decision.error_text("ip") == text
+    assert decision.error_text(Addressing("ip")) == text
 
 
 @pytest.mark.parametrize(
@@ -226,16 +225,16 @@ def test_refusals_have_the_texts_clients_match(decision: Refusal, text: str) -> 
 )
 def test_redirections_name_the_preferred_endpoint(endpoint_type: str, hostname: str, expected: str) -> None:
     node = Node("p" * 40, ip="127.0.0.1", tcp_port=6381, hostname=hostname)
-    assert Moved(3999, node).error_text(endpoint_type) == f"MOVED 3999 {expected}"
-    assert Ask(3999, node).error_text(endpoint_type) == f"ASK 3999 {expected}"
+    assert Moved(3999, node).error_text(Addressing(endpoint_type)) == f"MOVED 3999 {expected}"
+    assert Ask(3999, node).error_text(Addressing(endpoint_type)) == f"ASK 3999 {expected}"
 
 
 def test_tls_clients_are_sent_to_the_tls_port_where_there_is_one() -> None:
     both = Node("p" * 40, ip="::1", tcp_port=6381, tls_port=6391)
-    assert address_of(both, "ip", tls=True) == "::1:6391"
+    assert Addressing("ip", tls=True).address(both) == "::1:6391"
     assert [
-        port_of(Node("p" * 40, tcp_port=1), tls=True),
-        port_of(Node("p" * 40, tls_port=2), tls=False),
+        Addressing(tls=True).port(Node("p" * 40, tcp_port=1)),
+        Addressing(tls=False).port(Node("p" * 40, tls_port=2)),
     ] == [1, 2]
 
 

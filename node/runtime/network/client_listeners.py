@@ -36,7 +36,8 @@ class ClientListeners:
         for name, listening, start_accepting in (
             ("port", sockets.clients, partial(self._watch, ServerSession)),
             ("tls_port", sockets.tls, partial(self._start_task, tls_clients.accept)),
-            ("cluster_sentinel_port", sockets.sentinel, partial(self._start_task, self._accept_as_sentinel)),
+            ("cluster_external_port", sockets.external, partial(self._start_auto_tls, ServerSession)),
+            ("cluster_sentinel_port", sockets.sentinel, partial(self._start_auto_tls, SentinelSession)),
             ("cluster_plain_port", sockets.plain, partial(self._watch, PlainSession)),
             ("cluster_plain_tls_port", sockets.plain_tls, partial(self._start_task, self._accept_plain_tls)),
         ):
@@ -60,12 +61,16 @@ class ClientListeners:
         for port in self._ports.values():
             port.apply_keepalive()
 
-    def _accept_as_sentinel(self, sock: socket.socket) -> None:
-        """The Sentinel port takes the node's passwords, so it uses TLS if any port does."""
-        if self._config.tls_port:
-            self._tls_clients.accept(sock, kind=SentinelSession)
-        else:
-            self._reactor.accept(sock, kind=SentinelSession)
+    def _start_auto_tls(self, kind: type[ServerSession], listening: socket.socket) -> None:
+        """Serve a port that has no TLS variant. It takes passwords, so it uses TLS if `tls-port` is set."""
+
+        def accept(sock: socket.socket) -> None:
+            if self._config.tls_port:
+                self._tls_clients.accept(sock, kind=kind)
+            else:
+                self._reactor.accept(sock, kind=kind)
+
+        self._start_task(accept, listening)
 
     def _accept_plain_tls(self, sock: socket.socket) -> None:
         self._tls_clients.accept(sock, kind=PlainSession)

@@ -35,6 +35,7 @@ class Sockets:
 
     clients: list[socket.socket] = field(default_factory=list)
     tls: list[socket.socket] = field(default_factory=list)
+    external: list[socket.socket] = field(default_factory=list)
     sentinel: list[socket.socket] = field(default_factory=list)
     plain: list[socket.socket] = field(default_factory=list)
     plain_tls: list[socket.socket] = field(default_factory=list)
@@ -59,6 +60,7 @@ class Sockets:
         for sock in (
             *self.clients,
             *self.tls,
+            *self.external,
             *self.sentinel,
             *self.plain,
             *self.plain_tls,
@@ -74,6 +76,7 @@ def open_sockets(config: Config) -> Sockets:
     try:
         sockets.clients += listen_for_clients(config, config.bind, config.port)
         sockets.tls += listen_for_clients(config, config.bind, config.tls_port)
+        sockets.external += listen_for_clients(config, config.bind, config.cluster_external_port)
         sockets.sentinel += listen_for_clients(config, config.bind, config.cluster_sentinel_port)
         sockets.plain += listen_for_clients(config, config.bind, unshared_port(config, "cluster_plain_port"))
         sockets.plain_tls += listen_for_clients(

@@ -336,7 +336,5 @@ class BlockedOnKeys:
                 home_slot=session.home_slot,
             )
             if not isinstance(decision, Serve):
-                error = CommandError(
-                    decision.error_text(cluster.settings.preferred_endpoint_type, tls=session.is_tls)
-                )
+                error = CommandError(decision.error_text(self._context.addressing_for(session)))
                 self.clients.turn_away(session, error)

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.resp.replies import OK, CommandError
@@ -42,6 +43,33 @@ def migration_target(context: ServerContext, slot: int, host: str, port: int) ->
     towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
     is_there = towards is not None and host == towards.ip and port in (towards.tcp_port, towards.tls_port)
     return towards if is_there else None
+
+
+def peer_address_for(context: ServerContext, slot: int, host: str, port: int) -> tuple[str, int]:
+    """Translate a member's client address to its peer address. Return any other address unchanged.
+
+    A tool names the target as the tool reaches it. From this node, that address may lead nowhere.
+    """
+    if context.cluster is None or migration_target(context, slot, host, port):
+        return host, port
+    view = context.cluster.view
+    members = [node for node in view.others() if _has_client_address(node, host, port)]
+    if view.migrating.get(slot) in members:  # a lost node may have had the same address
+        members = [view.migrating[slot]]
+    if len(members) != 1:
+        return host, port
+    return members[0].ip, Addressing(tls=context.config.tls_cluster).port(members[0])
+
+
+def _has_client_address(node: Node, host: str, port: int) -> bool:
+    announced = node.client_address
+    if not any(announced) or not node.ip:
+        return False
+    hosts = {announced.ipv4, announced.ipv6} - {""} or {node.ip}
+    if hosts & {"127.0.0.1", "::1"}:
+        hosts.add("localhost")  # redis-cli keeps the name under which it was given its first node
+    ports = {announced.tcp_port, announced.tls_port} - {0} or {node.tcp_port, node.tls_port}
+    return host in hosts and port in ports
 
 
 class KeysInFlight:

@@ -9,7 +9,7 @@ from itertools import count
 
 import hiredis
 
-from shoal.cluster.routing import port_of
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.settings import migrates_over_tls
@@ -32,7 +32,7 @@ def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
     """A node reaches itself by a listener. The address in its view may be old, or work only from outside."""
     uses_tls = migrates_over_tls(config)
     if not peer.is_myself:
-        return peer.ip, port_of(peer, tls=uses_tls)
+        return peer.ip, Addressing(tls=uses_tls).port(peer)
     source = config.bind_source_addr
     usable = [host for host in config.bind if not source or (":" in host) == (":" in source)]
     host = min(usable, key=lambda host: host.startswith("-"), default="*").removeprefix("-")  # "-": optional

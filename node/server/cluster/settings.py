@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.state.client_addresses import ClientAddress
 from shoal.node.server.config.config import DIRECTIVES, Config
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.directives.cluster import BUS_PORT_OFFSET, parse_seed
@@ -17,6 +18,10 @@ CLUSTER_DIRECTIVES = (
     "cluster-announce-port",
     "cluster-announce-tls-port",
     "cluster-announce-bus-port",
+    "cluster-announce-client-ipv4",
+    "cluster-announce-client-ipv6",
+    "cluster-announce-client-port",
+    "cluster-announce-client-tls-port",
     "cluster-sentinel-port",
     "cluster-announce-sentinel-port",
     *(directive.name for directive in _FIELDS),
@@ -62,4 +67,19 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     settings.sentinel_port = config.cluster_sentinel_port and (
         config.cluster_announce_sentinel_port or config.cluster_sentinel_port
     )
+    settings.client_address = _client_address(config)
     return settings
+
+
+def _client_address(config: Config) -> ClientAddress:
+    """Return the address to announce for clients. The external port uses TLS if the node has a TLS port."""
+    tcp_port = config.cluster_announce_client_port
+    tls_port = config.cluster_announce_client_tls_port
+    if config.cluster_external_port and config.tls_port:
+        tls_port = tls_port or tcp_port or config.cluster_external_port
+        tcp_port = 0
+    elif config.cluster_external_port:
+        tcp_port = tcp_port or config.cluster_external_port
+    return ClientAddress(
+        config.cluster_announce_client_ipv4, config.cluster_announce_client_ipv6, tcp_port, tls_port
+    )

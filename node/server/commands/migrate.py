@@ -9,7 +9,7 @@ from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.cluster.migrate import migration_target
+from shoal.node.server.cluster.migrate import migration_target, peer_address_for
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.effects import MigrateKeys
@@ -117,6 +117,7 @@ def migrate(
     if not existing:
         return Status(b"NOKEY")
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
+    target_host, target_port = peer_address_for(session.server.context, slot, target_host, target_port)
     towards = migration_target(session.server.context, slot, target_host, target_port)
     request = MigrateKeys(
         session=session,

@@ -168,6 +168,8 @@ def check_combinations(config: Config) -> None:
             "cluster-databases can be more than 1 only with cluster-single-shard yes"
             " or cluster-whole-databases yes"
         )
+    if config.cluster_external_port and not config.cluster_enabled:
+        raise DirectiveError("cluster-external-port needs cluster-enabled yes")
     check_plain_ports(config)
     check_self_managing(config)
 

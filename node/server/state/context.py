@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, NoReturn
 
+from shoal.cluster.addressing import Addressing, Network
 from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.state.history import Kind, Note
 from shoal.node.dataset.keyspace import Keyspace
@@ -115,6 +116,23 @@ class ServerContext:
     def bus_ms(self) -> int:
         """Unix time for the cluster bus, which ignores a test's clock. The steady one began at real time."""
         return self.keyspace.steady_ms if self.has_test_clock else self.keyspace.now_ms
+
+    def addressing_for(self, session: Session | None) -> Addressing:
+        """Return how to name the cluster's nodes to a client, or without one, in an event for all clients."""
+        config = self.config
+        local_address = session.local_address if session else ""
+        if not config.cluster_external_port:
+            network = Network.CLIENT
+        elif local_address.endswith(f":{config.cluster_external_port}"):
+            network = Network.EXTERNAL
+        else:
+            network = Network.PEER
+        return Addressing(
+            config.cluster_preferred_endpoint_type,
+            tls=session.is_tls if session else config.tls_cluster,
+            ipv6=local_address.startswith("["),
+            network=network,
+        )
 
     def new_session_id(self) -> int:
         self.last_session_id += 1

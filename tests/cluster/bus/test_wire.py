@@ -151,8 +151,8 @@ def test_an_extension_with_an_impossible_length_is_refused(length: int) -> None:
 
 @pytest.mark.parametrize(
     ("kind", "body"),
-    [(4, b"s" * 40), (4, b"10.0.0.1".ljust(16, b"\0")), (5, b"2001:db8::1".ljust(16, b"\0")), (77, b"")],
-    ids=["Redis 8 secret", "Valkey IPv4", "Valkey IPv6", "unknown"],
+    [(4, b"s" * 40), (4, b"10.0.0.1 x".ljust(16, b"\0")), (5, b"::1%a b\0"), (6, b""), (77, b"")],
+    ids=["Redis 8 secret", "invalid IPv4", "invalid IPv6", "empty port", "unknown"],
 )
 def test_unknown_and_ambiguous_extensions_are_skipped(kind: int, body: bytes) -> None:
     packet = bytearray(resized(encode(PING), pack(">IHH", 8 + len(body), kind, 0) + body))

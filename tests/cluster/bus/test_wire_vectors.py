@@ -47,7 +47,7 @@ def extensions_of(packet: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def foreign_extensions(packet: bytes) -> list[tuple[int, int]]:
-    """(type, length) of each extension that Shoal skips: types 4 and up."""
+    """(type, length) of each extension whose type Redis and Valkey do not share: 4 and up."""
     return [(kind, length) for kind, _, length in extensions_of(packet) if kind > 3]
 
 
@@ -69,7 +69,7 @@ def test_recorded_packets_encode_to_the_bytes_they_came_from(name: str) -> None:
     for packet in packets:
         message = decode(packet)
         light = message.header is None
-        expected = packet if light else without_foreign_extensions(packet)
+        expected = packet if light or name == "valkey-8.1" else without_foreign_extensions(packet)
         assert encode(message) == expected
 
 
@@ -104,7 +104,7 @@ def headers(name: str) -> list[Header]:
     ]
 
 
-def test_skipped_extensions_have_the_expected_types_and_lengths() -> None:
+def test_foreign_extensions_have_the_expected_types_and_lengths() -> None:
     """Type 4 is a secret of 40 characters to Redis 8, and an address, shorter than that, to Valkey 8.1."""
     found = {
         name: {each for packet in recorded(name) for each in foreign_extensions(packet)} for name in NAMES

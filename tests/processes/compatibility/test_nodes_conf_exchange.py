@@ -9,6 +9,7 @@ import pytest
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import format_config, parse_config
+from shoal.cluster.state.client_addresses import ClientAddress
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F
 from tests.cluster.state.test_record import RECORD
@@ -105,9 +106,10 @@ def test_a_state_in_transition_loads_there_in_either_order(there: Path, change: 
         assert meaning(saved_again(file, (str(there),))) == meaning(replace(saved, nodes=nodes))
 
 
-def test_the_cluster_record_is_skipped_there(there: Path, tmp_path: Path) -> None:
+def test_the_cluster_record_and_the_client_addresses_are_skipped_there(there: Path, tmp_path: Path) -> None:
     shards = {f"{number:040}": entry for number in range(100) for entry in RECORD.shards.values()}
     file, saved = tmp_path / "nodes.conf", replace(state(A), record=RECORD._replace(shards=shards))
+    saved.client_addresses = ((B, ClientAddress("192.0.2.7", "2001:db8::7", 7000, 7443)),)
     file.write_bytes(format_config(saved))
     assert b" clusterRecord " in file.read_bytes()
     assert meaning(saved_again(file, (str(there),))) == meaning(saved)

@@ -44,7 +44,7 @@ def served_slots(node: Node) -> int:
 
 def read(node: Node) -> Reading:
     server, keyspace = node.server, node.server.keyspace
-    view = tuple(parse_cluster_nodes(cluster_nodes(node.view, tls=False).decode()))
+    view = tuple(parse_cluster_nodes(cluster_nodes(node.view).decode()))
     state = parse_info(cluster_info_text(server, node.cluster).decode())
     fields = parse_info(info_text(server, ["persistence", "replication"]) + reporting.info_lines(server))
     fields["cluster-node-timeout"] = str(server.config.cluster_node_timeout)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.routing import port_of, sole_owner
+from shoal.cluster.routing import sole_owner
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.node.server.cluster.single_shard.command_check import why_unavailable
 from shoal.node.server.state.context import ServerContext
@@ -28,7 +28,7 @@ def known_view(context: ServerContext) -> ClusterView | None:
 
 
 class SentinelView:
-    """What one client is told. Its connection decides between TLS and plain ports."""
+    """What one client is told. Its connection decides which addresses it gets."""
 
     def __init__(
         self, context: ServerContext, session: Session | None = None, *, on_sentinel_port: bool = False
@@ -87,15 +87,15 @@ class SentinelView:
 
     def address(self, node: Node) -> tuple[str, int]:
         """For a node without an address, this is the last one. Never send a client there."""
-        config, session = self._context.config, self._session
-        tls = session.is_tls if session else config.tls_cluster
+        session = self._session
+        addressing = self._context.addressing_for(session)
         if not self.has_address(node):
             ip, tcp_port, tls_port = (node.former_address or UNKNOWN_ADDRESS)[:3]
-            return ip, (tls_port or tcp_port) if tls else (tcp_port or tls_port)
-        host = node.hostname if config.cluster_preferred_endpoint_type == "hostname" else ""
+            return ip, (tls_port or tcp_port) if addressing.tls else (tcp_port or tls_port)
+        host = addressing.hostname(node) if addressing.endpoint_type == "hostname" else ""
         # A node learns its own IP address only from its peers.
         reached_at = session.local_address.rpartition(":")[0].strip("[]") if session else ""
-        return host or node.ip or reached_at, port_of(node, tls=tls)
+        return host or addressing.ip(node) or reached_at, addressing.port(node)
 
     def describe_primary(self, primary: Node) -> Fields:
         return {

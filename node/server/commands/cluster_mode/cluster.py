@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from shoal.cluster import reports
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.effects import RESTARTED_EMPTY
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.view import Node
@@ -98,25 +99,36 @@ def _single_shard_info(server: Server) -> bytes:
 
 
 def cluster_nodes(session: ServerSession) -> Reply:
-    tls = session.client.is_tls
-    return cluster_of(session).cached_report(
-        ("NODES", tls), lambda view: Verbatim(reports.cluster_nodes(view, tls=tls))
+    return _nodes_report(cluster_of(session), _addressing(session))
+
+
+def cluster_peers(session: ServerSession) -> Reply:
+    return _nodes_report(cluster_of(session), Addressing(tls=session.client.is_tls))
+
+
+def _nodes_report(cluster: ClusterMode, addressing: Addressing) -> Reply:
+    return cluster.cached_report(
+        ("NODES", addressing), lambda view: Verbatim(reports.cluster_nodes(view, addressing))
     )
 
 
 def cluster_slots(session: ServerSession) -> Reply:
-    cluster = cluster_of(session)
-    endpoint_type = cluster.settings.preferred_endpoint_type
-    tls = session.client.is_tls
-    return cluster.cached_report(
-        ("SLOTS", tls), lambda view: reports.cluster_slots(view, endpoint_type, tls=tls)
+    addressing = _addressing(session)
+    return cluster_of(session).cached_report(
+        ("SLOTS", addressing), lambda view: reports.cluster_slots(view, addressing)
     )
 
 
 def cluster_shards(session: ServerSession) -> Reply:
-    cluster = cluster_of(session)
-    endpoint_type = cluster.settings.preferred_endpoint_type
-    return cluster.cached_report("SHARDS", lambda view: reports.cluster_shards(view, endpoint_type))
+    addressing = _addressing(session)
+    return cluster_of(session).cached_report(
+        ("SHARDS", addressing), lambda view: reports.cluster_shards(view, addressing)
+    )
+
+
+def _addressing(session: ServerSession) -> Addressing:
+    """Return the addressing of the client. In a script, that is the caller."""
+    return session.server.context.addressing_for(session.client)
 
 
 def cluster_links(session: ServerSession) -> Reply:
@@ -137,7 +149,7 @@ def cluster_replicas(session: ServerSession, node_id: bytes) -> Reply:
     node = _known_node(session, node_id)
     if not node.is_primary:
         raise CommandError("ERR The specified node is not a master")
-    return reports.cluster_replicas(view, node, tls=session.client.is_tls)
+    return reports.cluster_replicas(view, node, _addressing(session))
 
 
 def cluster_slaves(session: ServerSession, node_id: bytes) -> Reply:

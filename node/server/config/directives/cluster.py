@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from shoal.cluster.settings import Layout, Seed
+from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.node.server.config.directive_types import (
     INT_MAX,
     LONG_MAX,
@@ -24,8 +25,6 @@ from shoal.node.server.config.directive_types import (
 BUS_PORT_OFFSET = 10000
 MAX_HOSTNAME_LENGTH = 256
 MIN_SECRET_LENGTH = 16
-_ONE_ADDRESS = "none: clients get cluster-announce-ip, as nodes do"
-_ONE_PORT = "none: clients get cluster-announce-port, as nodes do"
 _match_seed = re.compile(
     r"(?:\[(?P<ipv6>[0-9A-Fa-f:.]{2,45})\]|(?P<host>[A-Za-z0-9._-]{1,255}))"
     r":(?P<port>[0-9]{1,5})(?:@(?P<bus_port>[0-9]{1,5}))?"
@@ -44,6 +43,16 @@ def _human_name(name: str) -> None:
         raise DirectiveError(f"Hostnames must be less than {MAX_HOSTNAME_LENGTH} characters")
     if not all(char.isascii() and (char.isalnum() or char in "-._") for char in name):
         raise DirectiveError("Announced human node name contained invalid character")
+
+
+def _ipv4_address(text: str) -> None:
+    if text and not is_ip_address(text, version=4):
+        raise DirectiveError("Invalid IPv4 address")
+
+
+def _ipv6_address(text: str) -> None:
+    if text and not is_ip_address(text, version=6):
+        raise DirectiveError("Invalid IPv6 address")
 
 
 def _sentinel_name(name: str) -> None:
@@ -145,13 +154,12 @@ class ClusterDirectives:
     cluster_announce_human_nodename = Text(
         "", _human_name, cluster_field="announce_human_name", origin="newer"
     )
-    cluster_announce_client_ipv4 = Text(caveat=_ONE_ADDRESS, origin="newer")
-    cluster_announce_client_ipv6 = Text(caveat=_ONE_ADDRESS, origin="newer")
-    cluster_announce_client_port = Integer(0, 0, 65535, caveat=_ONE_PORT, origin="newer")
-    cluster_announce_client_tls_port = Integer(0, 0, 65535, caveat=_ONE_PORT, origin="newer")
-    cluster_preferred_endpoint_type = Choice(
-        "ip", ("ip", "hostname", "unknown-endpoint"), cluster_field="preferred_endpoint_type"
-    )
+    cluster_announce_client_ipv4 = Text("", _ipv4_address, origin="newer")
+    cluster_announce_client_ipv6 = Text("", _ipv6_address, origin="newer")
+    cluster_announce_client_port = Integer(0, 0, 65535, origin="newer")
+    cluster_announce_client_tls_port = Integer(0, 0, 65535, origin="newer")
+    cluster_external_port = Integer(0, 0, 65535, mutable=False, origin="shoal")
+    cluster_preferred_endpoint_type = Choice("ip", ("ip", "hostname", "unknown-endpoint"))
     cluster_require_full_coverage = YesNo(True, cluster_field="require_full_coverage", shareable=True)
     cluster_replica_validity_factor = Integer(
         10, alias="cluster-slave-validity-factor", cluster_field="replica_validity_factor", shareable=True

@@ -50,6 +50,17 @@ command(
 )(handler("cluster", "cluster_nodes"))
 
 command(
+    "CLUSTER|PEERS",
+    arity=2,
+    flags=_READ,
+    group="cluster",
+    since="8.0.0",
+    complexity="O(N) for N nodes.",
+    summary="Returns the lines of CLUSTER NODES with the addresses that the nodes use among themselves.",
+    tips=("nondeterministic_output",),
+)(handler("cluster", "cluster_peers"))
+
+command(
     "CLUSTER|SLOTS",
     arity=2,
     flags=_READ | Flag.LOADING,
