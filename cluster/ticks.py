@@ -66,17 +66,16 @@ class Ticker:
         return due
 
     def _random_ping_due_ms(self) -> int:
-        if pong_times.are_used(
-            self._context.view
-        ):  # they must spread within half of even a short node timeout
+        if pong_times.are_used(self._context.view):
+            # The times must spread within half of even a short node timeout.
             return self._last_random_ping_ms + rest.longest_pause_ms(self._context)
         return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
 
     def _sweep_interval_ms(self, is_resting: bool) -> int:
         longest_ms = rest.longest_pause_ms(self._context)
-        return (
-            longest_ms if is_resting else min(longest_ms, SWEEP_MS_PER_NODE * len(self._context.view.nodes))
-        )
+        if is_resting:
+            return longest_ms
+        return min(longest_ms, SWEEP_MS_PER_NODE * len(self._context.view.nodes))
 
     def tick(self, tick: Tick) -> None:
         """Run the rules that are due."""
