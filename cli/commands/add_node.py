@@ -17,12 +17,14 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.settings.joining import pass_on_settings, reach
 from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.agreement import GossipNudger, meet_command
+from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.creation import require_empty, wait_for_voters
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
+from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.lost_nodes import has_rejoined
+from shoal.cli.topology.peers import read_peer_address
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe, report
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
@@ -65,6 +67,7 @@ async def run_add_node(
         printer.step(f"Adding node {new} to cluster {seed}")
         health = check(view)
         report(view, health, printer)
+        require_readable_owners(view)
         if not health.sound:
             raise CliError(
                 "Please fix your cluster problems before adding a node: see the report above, and shoal fix"
@@ -89,7 +92,8 @@ async def run_add_node(
             await _require_same_durability(link, cluster.connection(primary.id))
         printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
-        expect_ok(await link.call(*meet_command(cluster.connection(known.id), known.line)), "meeting")
+        peer = await read_peer_address(cluster.connection(known.id))
+        expect_ok(await link.call(*peer.meet_command), "meeting")
         await _wait_until_joined(cluster, link, node, known, role=None)
         if primary is not None:
             printer.step(f"Configure node as replica of {primary.address}.")
@@ -184,6 +188,7 @@ async def _wait_until_joined(
             if has_met and has_role and not any("handshake" in line.flags for line in seen):
                 return
             await trio.sleep(POLL_SECONDS)
+    refuse_if_running(cluster.view, [new.id])
     failure = f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds"
     if any(line.is_addressable and not line.is_myself for line in (await read_node(link)).view):
         raise CliError(f"{failure}, although it reaches the cluster", _NOT_ACCEPTED_ADVICE)

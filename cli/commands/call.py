@@ -10,6 +10,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.liveness import explain_absence
 from shoal.cli.topology.placement import read_placement
 from shoal.cli.topology.standalone import open_any
 from shoal.cli.topology.views import LiveNode
@@ -63,7 +64,7 @@ async def run_call(
         for lost in view.unreachable:
             has_missed_keys = covers_all_keys and not only_replicas and lost in view.lost_primaries
             (printer.error if has_missed_keys else printer.warning)(
-                f"Node {lost.line.host}:{lost.line.port} did not answer: {lost.reason}"
+                f"Node {lost} did not answer: {explain_absence(view, lost)}"
             )
         answers: dict[str, Json] = {
             str(node.address): reply_as_json(reply) for node, reply in zip(nodes, replies, strict=True)

@@ -6,14 +6,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.diagnosis.reachability import is_refusal
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.advice import Advice, advise, advise_on_migration
+from shoal.cli.topology.advice import advise, advise_on_migration
 from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
 from shoal.cli.topology.durability import States, find_durable_problems
 from shoal.cli.topology.health import check
@@ -27,7 +26,6 @@ from shoal.cli.topology.reports import describe, describe_health, print_summary,
 from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
 from shoal.cli.topology.zones import read_zones, zone_warnings
-from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -51,9 +49,7 @@ async def run_check(
         report(view, health, printer, owners=search_multiple_owners)
         sound = health.sound and not (search_multiple_owners and health.multiple_owners)
         migrations = [advise_on_migration(view, each) for each in await running_migrations(cluster)]
-        refusing = [each for each in view.unreachable if is_refusal(each.reason)]
-        running = ranges_to_bits(pair for each in refusing for pair in each.line.ranges)
-        advice = [_unless_running(view, each, running) for each in advise(view, health)] + migrations
+        advice = advise(view, health) + migrations
         for each in advice:
             printer.line(str(each))
         states = await _read_states(cluster)
@@ -65,12 +61,12 @@ async def run_check(
         for text in warnings:
             printer.warning(text)
         is_waiting = any(each.is_outage for each in durable)
-        if not (sound or is_waiting or running or any(line.ranges for line in view.displaced)):
+        if not (sound or is_waiting or health.unchecked or any(line.ranges for line in view.displaced)):
             search = " --search-multiple-owners" if search_multiple_owners else ""
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
             )
-        if len(view.unreachable) > len(refusing):
+        if any(lost.line.id not in health.running_unread for lost in view.unreachable):
             printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
         reasons = _check_reasons(view, states, printer, strict=strict) if sound else []
         absences = list(_absences(view, states)) if strict else []
@@ -97,14 +93,6 @@ async def run_check(
             }
         )
     return 0 if sound and not (strict and (absences or reasons or differences)) else 1
-
-
-def _unless_running(view: Topology, advice: Advice, running: int) -> Advice:
-    """A repair would take the slots from a primary that has their keys, and only refuses this tool."""
-    if not advice.slots & running:
-        return advice
-    problem = "cannot be checked, because a primary runs but refuses this tool"
-    return Advice(advice.slots, problem, f"shoal why {view.seed}")
 
 
 async def _read_states(cluster: Cluster) -> States:
@@ -136,7 +124,7 @@ def _check_reasons(view: Topology, states: States, printer: Printer, *, strict: 
 def _absences(view: Topology, states: States) -> Iterator[str]:
     """The nodes that are down, and the replicas that are not known to be connected."""
     for lost in view.unreachable:
-        yield f"Node {lost.line.host}:{lost.line.port} does not answer."
+        yield f"Node {lost} does not answer."
     for line in view.displaced:
         yield f"Node {line.id} has no address."
     for node in view.replicas:

@@ -17,6 +17,7 @@ from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check
+from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.progress import Progress
 from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
 from shoal.cli.topology.rejoin import (
@@ -116,7 +117,9 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
         require_directives([*members, *witnesses])
     zones = await read_zones(list(links.values()))
     addresses = [node.address for node in members]
-    shards = plan_cluster(addresses, len(members) - 1 if replicas is None else replicas, zones)
+    peers = await read_peer_addresses(links.values())
+    hosts = {address: peer.ip for address, peer in peers.items()}
+    shards = plan_cluster(addresses, len(members) - 1 if replicas is None else replicas, zones, hosts)
     _show_shards(shards, printer)
     for node in witnesses:
         printer.line(f"Adding witness {node.address}")

@@ -16,10 +16,11 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.liveness import refuse_if_running, running_unread
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_drain
-from shoal.cli.topology.views import LiveNode, Topology, Unreachable, node_address
+from shoal.cli.topology.views import LiveNode, Unreachable
 from shoal.cluster.plans import Move
 
 
@@ -37,14 +38,13 @@ async def run_del_node(
     async with open_cluster(seed, credentials) as cluster:
         view = cluster.view
         printer.step(f"Removing node {node_id} from cluster {seed}")
-        lost = _find_unreachable(view, node_id)
-        if lost is not None:
-            _check_can_forget(cluster, lost)
+        node = view.find_member(node_id)
+        if isinstance(node, Unreachable):
+            _check_can_forget(cluster, node)
             if dry_run:
                 return report_dry_run([], printer)
-            await _forget_unreachable(cluster, lost, printer)
+            await _forget_unreachable(cluster, node, printer)
             return 0
-        node = view.find(node_id)
         moves = await _plan_drain(cluster, node, printer) if node.line.ranges else []
         if moves:
             check_may_split(view, printer)
@@ -78,20 +78,6 @@ async def run_del_node(
     return 0
 
 
-def _find_unreachable(view: Topology, text: str) -> Unreachable | None:
-    """Find a node that is down by its id, or by an address or port that no other node has."""
-    for line in view.displaced:
-        if line.id == text.lower():
-            return Unreachable(line, "another node has taken its address")
-    addresses = [node.address for node in view.nodes]
-    addresses += [node_address(each.line, view.seed) for each in view.unreachable]
-    named = [address for address in addresses if text in (str(address), str(address.port))]
-    for each in view.unreachable:
-        if each.line.id == text.lower() or named == [node_address(each.line, view.seed)]:
-            return each
-    return None
-
-
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
     if await require_movable(cluster, printer):
         raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
@@ -110,22 +96,21 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
     if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
+        refuse_if_running(cluster.view, [lost.line.id])
         raise CliError(
-            f"Node {_name_of(lost)} does not answer but still has slots or replicas; "
+            f"Node {lost} does not answer but still has slots or replicas; "
             "start it, or let a replica take over with CLUSTER FAILOVER FORCE"
         )
 
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
     await _forget(cluster, lost.line.id, printer)
-    if lost.line.is_addressable:
-        printer.warning(f"Node {_name_of(lost)} did not answer: reset it before it is used again.")
-    printer.ok(f"Removed node {_name_of(lost)}.")
+    if lost.line.id in running_unread(cluster.view):
+        printer.warning(f"Node {lost} is unreachable from here, but seems to run: stop or reset it.")
+    elif lost.line.is_addressable:
+        printer.warning(f"Node {lost} did not answer: reset it before it is used again.")
+    printer.ok(f"Removed node {lost}.")
     printer.document({"removed": lost.line.id})
-
-
-def _name_of(lost: Unreachable) -> str:
-    return f"{lost.line.host}:{lost.line.port}" if lost.line.is_addressable else lost.line.id
 
 
 async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:

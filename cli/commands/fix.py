@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
-from shoal.cli.diagnosis.reachability import is_refusal
 from shoal.cli.errors import CliError
 from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -69,6 +68,7 @@ async def run_fix(
             details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
             raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
         await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
+        await lost_nodes.require_down(cluster)
         repairs = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
         mistaken = mistaken_views(cluster.view)
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
@@ -109,12 +109,7 @@ async def run_fix(
 
 async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
-    for lost in cluster.view.lost_primaries:
-        if is_refusal(lost.reason):
-            raise CliError(
-                f"the primary {lost.line.id} runs, and only refuses this tool: {lost.reason}",
-                [f"See shoal why {cluster.view.seed}. To give up its keys, stop it first."],
-            )
+    await lost_nodes.require_down(cluster)
     rescue = await lost_nodes.plan_rescue(cluster)
     if rescue.sentences:
         printer.step("Plan for the absent nodes:")
@@ -174,7 +169,7 @@ def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printe
         if slots:
             printer.error(
                 f"Slots {format_ranges(tuple(slot_ranges(slots)))} stay open: they were on their way to "
-                f"{lost.line.host}:{lost.line.port}, which does not answer, and nobody has taken over from "
+                f"{lost}, which does not answer, and nobody has taken over from "
                 "it. Keys that had arrived are only there. Start it and run this again. If it is gone for "
                 "good, use --fix-with-unreachable-masters; these keys are lost then."
             )

@@ -36,6 +36,7 @@ def _report_cluster(view: Topology, printer: Printer) -> None:
             "keys": sum(node.keys for node in view.primaries),
             "uncovered": [list(pair) for pair in health.uncovered],
             "unreachable": list(health.unreachable),
+            "unreachable_from_here": list(health.running_unread),
             "nodes": describe(view),
         }
     )

@@ -15,8 +15,7 @@ from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.client import Credentials
-from shoal.cli.node_names import resolve
+from shoal.cli.network.client import Credentials, resolve
 from shoal.cli.tasks import until
 from shoal.cluster.slots import home_slot
 from shoal.support.processes import ProcessIdentity

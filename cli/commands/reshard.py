@@ -18,6 +18,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.topology.databases import home_ranges, moving_databases
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
+from shoal.cli.topology.names import NodeNames
 from shoal.cli.topology.reports import format_ranges, print_node
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_named_slots, plan_reshard
@@ -48,12 +49,13 @@ async def run_reshard(
             ranges = home_ranges(view, databases)
         if count is None and not ranges:
             count = int(_ask("How many slots do you want to move (from 1 to 16384)?", "--slots"))
-        target = target or _ask("What is the receiving node ID?", "--to")
-        sources = sources or (
-            "all" if ranges else _ask("Source node IDs, comma-separated, or all?", "--from")
-        )
+        names = NodeNames(seed, credentials)
+        if not target:
+            target = await names.translate(_ask("What is the receiving node ID?", "--to"))
+        if not (sources or ranges):
+            sources = await names.translate_list(_ask("Source node IDs, comma-separated, or all?", "--from"))
         destination = view.find_primary(target)
-        donors = _find_sources(view, sources, destination)
+        donors = _find_sources(view, sources or "all", destination)
         moves = _plan(donors, destination, count, ranges, open_slots)
         _show_plan(view, moves, destination, printer)
         if not moves:

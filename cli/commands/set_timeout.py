@@ -8,6 +8,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.liveness import explain_absence
 from shoal.cli.topology.views import LiveNode
 
 _SHORTEST_MS = 100
@@ -42,7 +43,7 @@ async def run_set_timeout(
                 printer.errors.append(f"{node.address}: {failure}")
                 printer.line(f"ERR setting node-timeout for {node.address}: {failure}")
         for lost in view.unreachable:
-            printer.warning(f"Node {lost.line.host}:{lost.line.port} did not answer: {lost.reason}")
+            printer.warning(f"Node {lost} did not answer: {explain_absence(view, lost)}")
         failed = len(printer.errors)
         printer.step(f"New node timeout set. {len(view.nodes) - failed} OK, {failed} ERR.")
         printer.document({"set": len(view.nodes) - failed, "failed": failed})

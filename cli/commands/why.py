@@ -10,10 +10,10 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.plain_ports import closed_plain_ports
-from shoal.cli.diagnosis.reachability import cure_for_refusal, restart_advice
+from shoal.cli.diagnosis.reachability import restart_advice
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
-from shoal.cli.diagnosis.subjects import find_subject
+from shoal.cli.diagnosis.subjects import find_subject, names_unlisted_node
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.ports import closed_ports
 from shoal.cli.network.addresses import Address
@@ -21,6 +21,8 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import describe_event, is_detail
+from shoal.cli.topology.liveness import cure_for_refusal
+from shoal.cli.topology.names import NodeNames
 from shoal.cluster.slot_sets import ranges_of
 
 _EVENTS_SHOWN = 8
@@ -47,6 +49,8 @@ async def run_why(
         )
     if text is None:
         text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
+    elif survey.is_cluster and names_unlisted_node(survey, text, kind):
+        text = await NodeNames(seed, credentials).translate(text)
     subject = find_subject(survey, text, kind, database, observer.seed_node)
     relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
     problems, cautions = (

@@ -11,15 +11,8 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import SILENT_SECONDS, Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing
+from shoal.cli.topology.liveness import LOGIN_ERROR, cure_for_refusal
 from shoal.cluster.state.history import Kind
-
-_LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
-_REFUSALS = {
-    "LOADING": "Wait until it has loaded.",
-    "BUSY": "Wait for its script, or send SCRIPT KILL or FUNCTION KILL.",
-    "max number of clients": "Close a connection to it. Then raise maxclients there with CONFIG SET."
-    " With shared state, it accepts CLUSTER CONFIG-SET maxclients even now.",
-}
 
 
 def is_down(survey: Survey, member: Member) -> bool:
@@ -51,7 +44,8 @@ def _hears(peer: Reading, member: Member) -> bool:
     return silence > peer.node_timeout + SILENT_SECONDS or (silence <= 0 and peer.lines[member.id].connected)
 
 
-def _has_wrong_address(survey: Survey, member: Member) -> bool:
+def has_wrong_address(survey: Survey, member: Member) -> bool:
+    """Whether the node runs, but cannot be reached from here at the address that it announces."""
     is_absent = str(member.failure).startswith(("cannot connect", "cannot find"))
     return (is_absent or bool(member.stranger)) and not is_down(survey, member)
 
@@ -67,7 +61,7 @@ def _symptom(member: Member) -> str:
 def wrong_addresses(survey: Survey) -> Iterator[Finding]:
     prefix = "cluster" if survey.is_cluster else "replica"
     for member in survey.members.values():
-        if _has_wrong_address(survey, member):
+        if has_wrong_address(survey, member):
             name = f"Node {member.id[:8]}" if survey.is_cluster else "A node"
             yield Finding(
                 "wrong-address",
@@ -78,7 +72,7 @@ def wrong_addresses(survey: Survey) -> Iterator[Finding]:
                     "Clients and replicas are sent to the announced address",
                 ],
                 f"Correct its {prefix}-announce-ip and {prefix}-announce-port. If they are right, check "
-                "bind, the port mapping and the firewall.",
+                "bind, the port mapping and the firewall. The node is not down, so its keys need no repair.",
                 [member.id],
             )
 
@@ -86,7 +80,7 @@ def wrong_addresses(survey: Survey) -> Iterator[Finding]:
 def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
     for member in survey.members.values():
         is_unread = member.failure is None and not member.stranger and member.line.is_addressable
-        if member.reading is not None or is_unread or _has_wrong_address(survey, member):
+        if member.reading is not None or is_unread or has_wrong_address(survey, member):
             continue
         if is_down(survey, member):
             yield _node_down(survey, member)
@@ -100,16 +94,6 @@ def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
                 "passwords and TLS settings as the other nodes.",
                 [member.id],
             )
-
-
-def cure_for_refusal(error: str) -> str:
-    """In these states, a node cannot be asked for its reasons."""
-    return next((cure for symptom, cure in _REFUSALS.items() if symptom in error), "")
-
-
-def is_refusal(error: str) -> bool:
-    """Whether the error comes from a node that runs."""
-    return bool(cure_for_refusal(error) or _LOGIN_ERROR.search(error) or "password" in error)
 
 
 def restart_advice(local: Address) -> str:
@@ -162,7 +146,7 @@ def broken_bus_links(survey: Survey) -> Iterator[Finding]:
     reported: list[Member] = []
     for member in sorted(missed_by, key=lambda each: -len(missed_by[each])):
         peers = [peer for peer in missed_by[member] if not (peer in reported and member in missed_by[peer])]
-        if peers and not _has_wrong_address(survey, member):
+        if peers and not has_wrong_address(survey, member):
             reported.append(member)
             yield _broken_bus(survey, member, peers)
 
@@ -196,7 +180,7 @@ def broken_primary_links(survey: Survey) -> Iterator[Finding]:
         if not reading.is_link_down or reading.number("master_sync_in_progress"):
             continue
         evidence = reading.recent(Kind.REPLICATION, replica.id)[-1:]
-        is_refused = any(map(_LOGIN_ERROR.search, evidence))
+        is_refused = any(map(LOGIN_ERROR.search, evidence))
         if reading.events is None and primary.reading and primary.reading.refuses_logins:
             is_refused, evidence = True, [f"The link is down, and {primary} keeps refusing logins"]
         if is_refused:

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
-from ipaddress import ip_address
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import is_loopback
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.wording import listing
 from shoal.cli.settings.differences import Comparison, compare
 from shoal.cli.settings.eviction import ADVICE, eviction_risks
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.views import LiveNode
 
 _ALL_ADDRESSES = {b"*", b"0.0.0.0", b"::*", b"::"}
@@ -30,10 +30,12 @@ async def examine_settings(survey: Survey, credentials: Credentials) -> list[Fin
 
         await for_each(survey.topology.nodes, open_link)
         comparison = await compare([node for node in survey.topology.nodes if node.id in links], links)
+        on_loopback = announcing_loopback(comparison) if survey.is_cluster else []
+        misleading = await _without_client_address(on_loopback, links)
     return [
         *differing_nodes(comparison),
         *evicting_nodes(comparison),
-        *(loopback_addresses(comparison) if survey.is_cluster else ()),
+        *loopback_addresses(misleading),
     ]
 
 
@@ -49,15 +51,30 @@ def differing_nodes(comparison: Comparison) -> Iterator[Finding]:
         yield Finding(f"different-{each.kind}", each.summary, evidence, each.advice, nodes, is_warning=True)
 
 
-def loopback_addresses(comparison: Comparison) -> Iterator[Finding]:
+def announcing_loopback(comparison: Comparison) -> list[LiveNode]:
+    """Find the nodes that listen on all addresses, but send clients to a loopback address."""
+
     def misleads(node: LiveNode) -> bool:
         settings = comparison.settings[node.id]
         bound = {address.removeprefix(b"-") for address in settings.value("bind").split()}
         announces_ip = settings.value("cluster-preferred-endpoint-type") in (b"ip", b"")
-        return announces_ip and _is_loopback(node.line.host) and not bound.isdisjoint(_ALL_ADDRESSES)
+        return announces_ip and is_loopback(node.line.host) and not bound.isdisjoint(_ALL_ADDRESSES)
 
-    if nodes := list(filter(misleads, comparison.nodes)):
-        announced = listing(Address(node.line.host, node.line.port) for node in nodes)
+    return list(filter(misleads, comparison.nodes))
+
+
+async def _without_client_address(nodes: Sequence[LiveNode], links: Mapping[str, Client]) -> list[LiveNode]:
+    """Leave out the nodes with a separate address for clients, which is on loopback on purpose."""
+    try:
+        peers = await read_peer_addresses(links[node.id] for node in nodes)
+    except CliError:
+        return []
+    return [node for node in nodes if not peers[node.address].is_hidden]
+
+
+def loopback_addresses(nodes: Sequence[LiveNode]) -> Iterator[Finding]:
+    if nodes:
+        announced = listing(node.line.address for node in nodes)
         yield Finding(
             "loopback-address",
             "Nodes listen on all addresses, but announce a loopback address.",
@@ -67,9 +84,3 @@ def loopback_addresses(comparison: Comparison) -> Iterator[Finding]:
             [node.id for node in nodes],
             is_warning=True,
         )
-
-
-def _is_loopback(host: str) -> bool:
-    with suppress(ValueError):
-        return ip_address(host).is_loopback
-    return False

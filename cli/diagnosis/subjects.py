@@ -87,6 +87,12 @@ def find_subject(
     return _key_subject(survey, text, database)
 
 
+def names_unlisted_node(survey: Survey, text: str, kind: str | None) -> bool:
+    """Whether `text` must mean a node, but is none of the names that the survey has for one."""
+    means_node = kind == "node" or (kind is None and obvious_address(text) is not None)
+    return means_node and not any(_is_named(member, text) for member in survey.members.values())
+
+
 def _key_subject(survey: Survey, text: str, database: int) -> Subject:
     if database in survey.topology.whole_databases:
         home = _database_subject(survey, str(database))
@@ -145,7 +151,11 @@ def _single_shard_facts(survey: Survey) -> list[str]:
 
 
 def _is_named(member: Member, text: str) -> bool:
-    addresses = [member.announced, *([member.reading.node.address] if member.reading else [])]
+    addresses = [
+        member.announced,
+        *member.line.listed_addresses,
+        *([member.reading.node.address] if member.reading else []),
+    ]
     is_prefix = len(text) >= _MIN_ID_PREFIX and text.isalnum() and member.id.startswith(text.lower())
     return is_prefix or any(_is_address(address, text) for address in addresses)
 

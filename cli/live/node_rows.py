@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 
+from shoal.cli.diagnosis.reachability import has_wrong_address
 from shoal.cli.live.overview import NodeRow
 from shoal.cli.observe.activity import percentile
 from shoal.cli.observe.reading import Reading
@@ -46,6 +47,8 @@ def _state(survey: Survey, member: Member) -> tuple[str, str]:
     flags = {flag for peer in peers for flag in peer.lines[member.id].flags}
     if "fail" in flags:
         return "failed", "bad"
+    if reading is None and survey.is_cluster and has_wrong_address(survey, member):
+        return "unreachable", "warning"
     if reading is None:
         return "no answer", "bad"
     if not reading.is_ok:

@@ -18,6 +18,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
+from shoal.cli.topology.peers import migration_address
 
 _STUCK_AFTER = 3
 _KEYS_NAMED = 5
@@ -54,12 +55,11 @@ class DrainResult:
     refused: dict[int, ReplyError] = field(default_factory=dict)
 
 
-def route_between(cluster: Cluster, source_id: str, target_id: str, source: Client) -> Route:
+async def route_between(cluster: Cluster, source_id: str, target_id: str, source: Client) -> Route:
     """Build a route. MIGRATE uses the target's address as the source knows it, which may differ from ours."""
     target = cluster.connection(target_id)
     view = cluster.view.find(source_id).view
-    known = next((line for line in view if line.id == target_id and line.host), None)
-    address = Address(known.host, known.port) if known else target.address
+    address = await migration_address(source, view, target, target_id)
     return Route(source_id, target_id, source, target, address)
 
 

@@ -8,6 +8,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import OpenSlot, check, find_open_slots
+from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.reports import report
 from shoal.cluster.plans import Move
@@ -27,6 +28,8 @@ async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
     view = cluster.view
     health = check(view)
     report(view, health, printer, show_nodes=False)
+    require_readable_owners(view)
+    refuse_if_running(view, (opened.target for opened in health.open_slots))
     if not health.agreed_and_covered:
         raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
     owners = view.owners()

@@ -122,7 +122,7 @@ class SlotMover:
     async def _move_atomically(self, move: Move, counts: Mapping[int, int]) -> None:
         """Move the slots that are not open. An open slot has keys on both nodes."""
         cluster = self._cluster
-        route = route_between(cluster, move.source, move.target, cluster.connection(move.source))
+        route = await route_between(cluster, move.source, move.target, cluster.connection(move.source))
         dialect = await common_dialect(cluster, route)
         if dialect is None:
             return
@@ -150,7 +150,7 @@ class SlotMover:
         async def lane(_: int) -> None:
             address = self._cluster.connection(move.source).address
             async with connected(address, self._cluster.credentials) as source:
-                route = route_between(self._cluster, move.source, move.target, source)
+                route = await route_between(self._cluster, move.source, move.target, source)
                 for group in groups:
                     await self._move_group(route, group)
 

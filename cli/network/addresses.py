@@ -73,6 +73,10 @@ def is_ip(host: str) -> bool:
     return True
 
 
+def is_loopback(host: str) -> bool:
+    return is_ip(host) and ip_address(host).is_loopback
+
+
 def parse_seeds(text: str) -> Seeds:
     """Parse comma-separated addresses and URLs. Raises ValueError with a usage hint."""
     parts = [part.strip() for part in _SEED.findall(text) or [text]]

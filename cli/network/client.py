@@ -54,7 +54,7 @@ class Client:
 
     @property
     def peer_ip(self) -> str:
-        """The server's IP address. CLUSTER MEET needs it, because nodes do not resolve names."""
+        """The IP address that this connection was made to."""
         return str(self._standalone.socket.getpeername()[0])
 
     async def start_tls(self, tls: TlsOptions, timeout: float) -> None:
@@ -164,6 +164,15 @@ async def connected(address: Address, credentials: Credentials) -> AsyncIterator
         yield connection
     finally:
         await connection.aclose()
+
+
+async def resolve(host: str) -> set[str]:
+    """Return the IP addresses of a host. The set is empty if the name is unknown."""
+    try:
+        found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return set()
+    return {str(address[0]) for *_, address in found}
 
 
 async def authenticate(connection: Client, credentials: Credentials, timeout: float = CALL_TIMEOUT) -> None:

@@ -21,6 +21,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.standalone import StandaloneNodes, standalone_notes
 from shoal.cli.observe.survey import Member, Survey, cluster_members
 from shoal.cli.observe.timeline import Timeline
+from shoal.cli.topology.endpoints import Endpoints
 from shoal.cluster.state.changes import state_changed
 from shoal.cluster.state.history import Kind, Note
 
@@ -45,6 +46,7 @@ class Observer:
         self.timeline = Timeline()
         self._seed, self._credentials, self._nursery = seed, credentials, nursery
         self._with_traffic, self._local = with_traffic, local
+        self._endpoints = Endpoints(seed)
         self._standalone = StandaloneNodes(seed)
         self._probes: dict[Address, Probe] = {}
         self._recorded: dict[str, Reading] = {}
@@ -58,7 +60,9 @@ class Observer:
         first = self._probes[self._seed].result
         if not isinstance(first, Reading):
             raise first or CliError(f"{self._seed} did not answer")
-        self.seed_node, self.survey = first.node, self._survey(first)
+        self._endpoints = Endpoints(self._seed, first.endpoint_type)
+        self.seed_node = first.node
+        self.survey = self._survey(first)
         await self._update(inf)
         self._round_started = trio.current_time()
 
@@ -75,7 +79,9 @@ class Observer:
         for _ in range(_HOPS):
             members, live = self.survey.members.values(), self.survey.live.values()
             working = [reading.node.address for reading in live] or [self._seed]
-            announced = [member.announced for member in members if member.line.is_addressable]
+            announced = [
+                address for member in members if member.line.is_addressable for address in member.probed
+            ]
             if not (added := self._probe_only([*working, *announced[:MAX_NODES]])):
                 break
             await _read(added, patience)
@@ -109,7 +115,9 @@ class Observer:
         for address in self._probes.keys() - addresses:
             self._probes.pop(address).scope.cancel()
         added = {
-            address: Probe(address, self._credentials, with_traffic=self._with_traffic)
+            address: Probe(
+                address, self._credentials, with_traffic=self._with_traffic, is_seed=address == self._seed
+            )
             for address in addresses
             if address not in self._probes
         }
@@ -132,11 +140,13 @@ class Observer:
         results = {address: probe.result for address, probe in self._probes.items()}
         now = trio.current_time()
         members = (
-            cluster_members(root, results) if root.is_cluster else self._standalone.members(results, now)
+            cluster_members(root, results, self._endpoints)
+            if root.is_cluster
+            else self._standalone.members(results, now)
         )
         for member in members:
             member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
-            member.is_local = member.announced in self._local
+            member.is_local = member.announced in self._local or member.line.address in self._local
         ages = (probe.age for probe in self._probes.values() if not probe.hangs)
         return Survey(root, members, max(ages, default=0))
 

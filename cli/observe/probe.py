@@ -18,7 +18,9 @@ _LATE_ROUNDS = 3
 class Probe:
     """`result` is the last reading, or why there is none."""
 
-    def __init__(self, address: Address, credentials: Credentials, *, with_traffic: bool) -> None:
+    def __init__(
+        self, address: Address, credentials: Credentials, *, with_traffic: bool, is_seed: bool = False
+    ) -> None:
         self.result: Reading | CliError | None = None
         self.age = 0
         """How many rounds have begun since the one that asked for `result`."""
@@ -26,6 +28,7 @@ class Probe:
         """Whether the last attempt took long to fail. It is not worth waiting for the next."""
         self.scope = trio.CancelScope()
         self._address, self._credentials, self._with_traffic = address, credentials, with_traffic
+        self._is_seed = is_seed
         self._requested, self._done = trio.Event(), trio.Event()
         self._requested_at, self._rounds_missed = 0.0, 0
 
@@ -55,7 +58,7 @@ class Probe:
 
     async def _read_while_connected(self) -> None:
         link = await connect(self._address, self._credentials, timeout=TIMEOUT)
-        reader = Reader(link, self._with_traffic)
+        reader = Reader(link, self._with_traffic, is_seed=self._is_seed)
         try:
             while True:
                 self._finish(await reader.read())

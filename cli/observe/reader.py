@@ -18,6 +18,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
+from shoal.cli.topology.endpoints import parse_endpoint_type
 from shoal.cli.topology.info_fields import keys_by_database, other_databases, parse_info
 from shoal.cli.topology.migrations import Dialect, parse_migration
 from shoal.cli.topology.plain_ports import CLUSTER_MODE, plain_port_error
@@ -41,7 +42,8 @@ _SUSPECTED_KEYS = 3
 class Reader:
     """The state that is valid for one connection. The next one may reach another process."""
 
-    def __init__(self, link: Client, with_traffic: bool) -> None:
+    def __init__(self, link: Client, with_traffic: bool, *, is_seed: bool = False) -> None:
+        self._is_seed = is_seed
         self._address, self._with_traffic = link.address, with_traffic
         self._requests = Requests(link)
         self._ask = self._requests.ask
@@ -65,6 +67,8 @@ class Reader:
             reading.follow(last, Activity(seconds, counts) if counts is not None and seconds > 0 else None)
         if reading.is_cluster:
             await self._read_cluster(reading)
+            if self._is_seed and last is None:
+                reading.endpoint_type = parse_endpoint_type(await self._ask(("CLUSTER", "SLOTS")))
         if self._with_traffic:
             await self._read_traffic(reading)
         reading.forbidden = self._requests.forbidden

@@ -12,6 +12,7 @@ from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.fields import as_number
 from shoal.cli.observe.slow_log import SlowCommand, Spike
 from shoal.cli.observe.traffic import HotKey
+from shoal.cli.topology.endpoints import EndpointType
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry
 from shoal.cluster.state.history import Kind
@@ -52,6 +53,8 @@ class Reading:
     spikes: Sequence[Spike] = ()
     forbidden: Sequence[str] = ()
     """The commands that the ACL user may not run, such as SLOWLOG GET."""
+    endpoint_type: EndpointType = EndpointType.IP
+    """Only the first reading of the seed has asked for it."""
 
     def follow(self, last: Reading, activity: Activity | None) -> None:
         """Fill in what needs the previous reading of the same process."""

@@ -6,14 +6,18 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import Reading
+from shoal.cli.topology.endpoints import Endpoints
 from shoal.cli.topology.migrations import Migration
-from shoal.cli.topology.views import NodeEntry, Topology, node_address
+from shoal.cli.topology.views import NodeEntry, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
+
+Results = Mapping[Address, Reading | CliError | None]
+"""What each probe has last found. None means that it has not finished yet."""
 
 
 @dataclass(eq=False)
@@ -34,6 +38,13 @@ class Member:
     """Whether its reading is too old to tell what it does now."""
     is_local: bool = False
     """Whether `shoal up` runs it."""
+    tried: Sequence[Address] = ()
+    """Its candidate addresses that have not led to it."""
+
+    @property
+    def probed(self) -> list[Address]:
+        """The addresses to read in the next round."""
+        return list(dict.fromkeys((*self.tried, self.announced)))
 
     @property
     def id(self) -> str:
@@ -122,7 +133,7 @@ class Survey:
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
 
 
-def cluster_members(root: Reading, results: Mapping[Address, Reading | CliError | None]) -> list[Member]:
+def cluster_members(root: Reading, results: Results, endpoints: Endpoints | None = None) -> list[Member]:
     """The nodes that `root` and its peers know. Other servers are ignored."""
     by_id = {each.node.id: each for each in results.values() if isinstance(each, Reading)}
     views = [root, *(by_id[node_id] for node_id in root.lines if node_id in by_id)]
@@ -130,22 +141,36 @@ def cluster_members(root: Reading, results: Mapping[Address, Reading | CliError 
     for line in (line for view in views for line in view.lines.values()):
         if line.id not in lines or line.config_epoch > lines[line.id].config_epoch:
             lines[line.id] = line
-    return [_find_member(line, by_id.get(line.id), root, results) for line in lines.values()]
+    for node_id, line in lines.items():
+        if _has_no_address(line) and node_id in by_id:
+            lines[node_id] = by_id[node_id].node.line
+    candidates = (endpoints or Endpoints(root.node.address)).candidates(lines.values())
+    return [_find_member(line, by_id.get(line.id), candidates[line.id], results) for line in lines.values()]
+
+
+def _has_no_address(line: NodeEntry) -> bool:
+    return "noaddr" in line.flags and not line.host
+
+
+def _choose_address(
+    node_id: str, candidates: Sequence[Address], results: Results
+) -> tuple[Address, Sequence[Address]]:
+    """Return the first candidate that leads to the node or is yet to be read, and those that have failed."""
+    for index, address in enumerate(candidates):
+        result = results.get(address)
+        if result is None or (isinstance(result, Reading) and result.node.id == node_id):
+            return address, candidates[:index]
+    refusing = (address for address in candidates if isinstance(results[address], ReplyError))
+    return next(refusing, candidates[0]), candidates
 
 
 def _find_member(
-    line: NodeEntry,
-    reading: Reading | None,
-    root: Reading,
-    results: Mapping[Address, Reading | CliError | None],
+    line: NodeEntry, reading: Reading | None, candidates: Sequence[Address], results: Results
 ) -> Member:
-    if "noaddr" in line.flags and not line.host:  # the seed's host would lead to some other node
-        if reading is None:
-            return Member(line, Address("", line.port), None)
-        line = reading.node.line
-    member = Member(
-        line if reading is None else reading.node.line, node_address(line, root.node.address), reading
-    )
+    if _has_no_address(line) and reading is None:  # the seed's host would lead to some other node
+        return Member(line, Address("", line.port), None)
+    address, tried = _choose_address(line.id, candidates, results)
+    member = Member(line if reading is None else reading.node.line, address, reading, tried=tried)
     there = results.get(member.announced)
     if not isinstance(there, Reading):
         member.failure = there

@@ -13,10 +13,12 @@ from itertools import chain
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.repair.plan import Repair
+from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
+from shoal.cli.topology.liveness import refuse_if_running, running_unread
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
@@ -51,6 +53,19 @@ def absent_owners(view: Topology) -> set[str]:
     return owners - {node.id for node in view.nodes}
 
 
+async def require_down(cluster: Cluster) -> None:
+    """Raise CliError unless every absent node whose keys a forced repair would give up is really down."""
+    if running_unread(cluster.view) & _absent_key_holders(cluster.view):
+        view = await cluster.load()  # the others may have noticed a failure while we waited for the node
+        refuse_if_running(view, _absent_key_holders(view))
+
+
+def _absent_key_holders(view: Topology) -> set[str]:
+    """Return the absent owners of slots and targets of open slots, and the replicas of both."""
+    primaries = absent_owners(view) | missing_targets(view).keys()
+    return primaries | {line.id for node in view.nodes for line in node.view if line.primary_id in primaries}
+
+
 def _slots_of_primary(node: LiveNode) -> int:
     return sum(line.slot_bits for line in node.view if line.id == node.line.primary_id)
 
@@ -68,8 +83,17 @@ async def plan_rescue(cluster: Cluster) -> Rescue:
     live, free = {node.id for node in view.nodes}, ALL_SLOTS & ~view.claimed_bits
     orphans = [n for n in view.replicas if n.line.primary_id not in live and _slots_of_primary(n) & free]
     info = await _read_info(cluster) if orphans else {}
+    successors, taken = [], view.claimed_bits
+    for node in newest_first(orphans, info):
+        if not _slots_of_primary(node) & taken:  # otherwise its view is old, and it would win others' slots
+            successors.append(node)
+            taken |= _slots_of_primary(node)
+    return Rescue(successors, sorted(_in_the_way(view)) if view.nodes[0].keeps_layout else ())
 
-    has_stamps = all("cluster_data_stamp" in node.state for node in orphans if node.keys)
+
+def newest_first(replicas: Sequence[LiveNode], info: Mapping[str, Mapping[str, str]]) -> list[LiveNode]:
+    """Sort replicas by their latest write. `info` has the INFO fields of each, by ID."""
+    has_stamps = all("cluster_data_stamp" in node.state for node in replicas if node.keys)
 
     def rank(node: LiveNode) -> list[int]:
         """An AOF brings back a stamp, but no offset."""
@@ -77,12 +101,7 @@ async def plan_rescue(cluster: Cluster) -> Rescue:
         texts = *((epoch, at_ms) if has_stamps else ()), info[node.id].get("slave_repl_offset", "")
         return [node.keys > 0, *(int(text[:20]) if text.isdecimal() else 0 for text in texts), node.keys]
 
-    successors, taken = [], view.claimed_bits
-    for node in sorted(orphans, key=rank, reverse=True):
-        if not _slots_of_primary(node) & taken:  # otherwise its view is old, and it would win others' slots
-            successors.append(node)
-            taken |= _slots_of_primary(node)
-    return Rescue(successors, sorted(_in_the_way(view)) if view.nodes[0].keeps_layout else ())
+    return sorted(replicas, key=rank, reverse=True)
 
 
 def _in_the_way(view: Topology) -> set[str]:

@@ -207,7 +207,7 @@ class Repairer:
 
         async def fetch(work: tuple[tuple[str, str], list[int]]) -> None:
             (node, owner), slots = work
-            route = route_between(self._cluster, node, owner, self._cluster.connection(node))
+            route = await route_between(self._cluster, node, owner, self._cluster.connection(node))
             counts = dict(zip(slots, await count_keys(route.source, slots), strict=True))
             held = [slot for slot in slots if counts[slot]]
             for group in group_slots(held, [counts[slot] for slot in held]):

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from shoal.cli.console.output import Json
 from shoal.cli.topology.health import Health
+from shoal.cli.topology.liveness import running_unread
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import Topology
@@ -32,7 +33,8 @@ class Advice:
 
 def advise(view: Topology, health: Health) -> list[Advice]:
     fix = f"shoal fix {view.seed}"
-    opened, uncovered = bits_of(each.slot for each in health.open_slots), ranges_to_bits(health.uncovered)
+    opened = bits_of(each.slot for each in health.open_slots)
+    uncovered = ranges_to_bits(health.uncovered) & ~health.unchecked
     lost = uncovered & ranges_to_bits(pair for node in view.lost_primaries for pair in node.line.ranges)
     disputed = view.contested_bits
     for node in view.nodes:
@@ -41,7 +43,12 @@ def advise(view: Topology, health: Health) -> list[Advice]:
             disputed |= owner.line.slot_bits & ~believed.get(owner.id, 0)
     strays = bits_of(health.multiple_owners) & ~opened & ~view.contested_bits & ~uncovered
     found = [
-        Advice(opened, "are open", fix),
+        Advice(
+            health.unchecked,
+            "are on a primary that seems to run, but that this tool cannot read",
+            f"shoal why cluster {view.seed}",
+        ),
+        Advice(opened & ~health.unchecked, "are open", fix),
         Advice(uncovered & ~lost, "have no owner", fix),
         Advice(
             lost,
@@ -56,12 +63,10 @@ def advise(view: Topology, health: Health) -> list[Advice]:
 
 def advise_on_migration(view: Topology, migration: Migration) -> Advice:
     """A source that has granted its slots waits for the target, however long that takes."""
-    if migration.state == "failover-granted":
+    if migration.state == "failover-granted" and migration.target not in running_unread(view):
         for lost in view.unreachable:
             if lost.line.id == migration.target:
-                problem = (
-                    f"wait for {lost.line.host}:{lost.line.port}. Start it. If its shard is gone for good"
-                )
+                problem = f"wait for {lost}. Start it. If its shard is gone for good"
                 return Advice(
                     migration.slots, problem, f"shoal call {view.seed} CLUSTER FORGET {lost.line.id}"
                 )

@@ -9,17 +9,13 @@ import trio
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Command, Links
+from shoal.cli.network.client import Command, Links
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.views import NodeEntry, SlotRange
+from shoal.cli.topology.peers import PeerAddress, read_peer_addresses
+from shoal.cli.topology.views import NodeEntry, SlotRange, own_line
 
 _REPEAT_MEET_SECONDS = 0.3
 Views = Mapping[Address, Sequence[NodeEntry]]
-
-
-def meet_command(link: Client, line: NodeEntry) -> Command:
-    """The command that makes its receiver meet the node at the other end of `link`."""
-    return ("CLUSTER", "MEET", link.peer_ip, line.port, line.bus_port)
 
 
 class GossipNudger:
@@ -33,12 +29,13 @@ class GossipNudger:
 
     def __init__(self) -> None:
         self._last: dict[tuple[Address, Address], float] = {}
+        self._peers: dict[Address, PeerAddress] = {}
         self._stale: set[tuple[Address, Address]] = set()
         """The pairs in the last call of `introduce_if_stuck`."""
 
     async def nudge(self, links: Links, views: Views) -> None:
         """Send one round of MEETs. Call this repeatedly until the nodes agree."""
-        await self.introduce(links, views, find_stale_views(views))
+        await self.introduce(links, find_stale_views(views))
 
     async def introduce_if_stuck(
         self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]
@@ -47,21 +44,24 @@ class GossipNudger:
 
         Each MEET costs a connection. Sent for news that is under way, they would slow a large cluster down.
         """
-        ids = {address: _own_line(view).id for address, view in views.items()}
+        ids = {address: own_line(view).id for address, view in views.items()}
         pinged = {(line.id, viewer) for viewer, view in views.items() for line in view if line.ping_sent_ms}
         stale = {(subject, viewer) for subject, viewer in pairs if (ids[subject], viewer) not in pinged}
         stuck = stale & self._stale
         self._stale = stale
-        await self.introduce(links, views, [pair for pair in pairs if pair in stuck])
+        await self.introduce(links, [pair for pair in pairs if pair in stuck])
 
-    async def introduce(self, links: Links, views: Views, pairs: Sequence[tuple[Address, Address]]) -> None:
+    async def introduce(self, links: Links, pairs: Sequence[tuple[Address, Address]]) -> None:
         """Make the subject of each pair send its header to the viewer."""
+        self._peers |= await read_peer_addresses(
+            links[viewer] for _, viewer in pairs if viewer not in self._peers
+        )
         now = trio.current_time()
         meets: dict[Address, list[Command]] = defaultdict(list)
         for subject, viewer in pairs:
             if subject != viewer and now - self._last.get((subject, viewer), 0.0) > _REPEAT_MEET_SECONDS:
                 self._last[subject, viewer] = now
-                meets[subject].append(meet_command(links[viewer], _own_line(views[viewer])))
+                meets[subject].append(self._peers[viewer].meet_command)
         for replies in await for_each(list(meets), lambda subject: links[subject].call_many(meets[subject])):
             for reply in replies:
                 if isinstance(reply, ReplyError):
@@ -79,7 +79,7 @@ def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:
 
 def find_stale_views(views: Views) -> list[tuple[Address, Address]]:
     """Return the (subject, viewer) pairs in which the viewer has the subject's slots or role wrong."""
-    own_lines = {address: _own_line(view) for address, view in views.items()}
+    own_lines = {address: own_line(view) for address, view in views.items()}
     subjects = {line.id: address for address, line in own_lines.items()}
     return [
         (subject, viewer)
@@ -87,10 +87,6 @@ def find_stale_views(views: Views) -> list[tuple[Address, Address]]:
         for line in view
         if (subject := subjects.get(line.id)) is not None and _shape(line) != _shape(own_lines[subject])
     ]
-
-
-def _own_line(view: Sequence[NodeEntry]) -> NodeEntry:
-    return next(line for line in view if line.is_myself)
 
 
 def _shape(line: NodeEntry) -> tuple[str, str, tuple[SlotRange, ...]]:

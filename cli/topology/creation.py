@@ -15,11 +15,11 @@ from shoal.cli.topology.agreement import (
     GossipNudger,
     Views,
     find_stale_views,
-    meet_command,
     views_agree,
 )
 from shoal.cli.topology.discovery import expect_ok, expect_text, read_node
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.peers import PeerAddress, read_peer_addresses
 from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
@@ -51,7 +51,13 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
             )
         return node
 
-    return await for_each(links, inspect)
+    nodes = await for_each(links, inspect)
+    addresses: dict[str, Address] = {}
+    for node in nodes:
+        if node.id in addresses:
+            raise CliError(f"{addresses[node.id]} and {node.address} are the same node; name every node once")
+        addresses[node.id] = node.address
+    return nodes
 
 
 async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress | None = None) -> None:
@@ -66,9 +72,11 @@ async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress
     primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
     progress = progress or Progress()
     hubs = await _choose_hubs(links, list(nodes.values()))
+    peers = await read_peer_addresses(links[hub.address] for hub in hubs)
+    hub_addresses = list(peers.values())
     with progress.move_on_if_stalled(JOIN_TIMEOUT) as deadline:
         # One MEET per pair is usually enough.
-        await for_each(order, lambda address: _meet(links, address, hubs[: order.index(address)]))
+        await for_each(order, lambda address: _meet(links[address], hub_addresses[: order.index(address)]))
         await _wait_for_agreement(links, nodes, hubs, primaries, progress)
         await wait_for_voters(list(links.values()))
     if deadline.cancelled_caught:
@@ -113,10 +121,9 @@ async def _choose_hubs(links: Links, nodes: Sequence[LiveNode]) -> Sequence[Live
     return nodes if len(nodes) <= limit else nodes[:1]
 
 
-async def _meet(links: Links, address: Address, others: Sequence[LiveNode]) -> None:
-    commands = [meet_command(links[other.address], other.line) for other in others]
-    for reply in await links[address].call_many(commands):
-        expect_ok(reply, f"letting {address} meet the other nodes")
+async def _meet(link: Client, others: Sequence[PeerAddress]) -> None:
+    for reply in await link.call_many([other.meet_command for other in others]):
+        expect_ok(reply, f"letting {link.address} meet the other nodes")
 
 
 async def _wait_for_agreement(
@@ -163,7 +170,8 @@ async def _repeat_meets(
     for address, view in views.items():
         known = {line.id for line in view}
         partners = nodes.values() if nodes[address] in hubs else hubs
-        await _meet(links, address, [node for node in partners if node.id not in known])
+        unmet = await read_peer_addresses(links[node.address] for node in partners if node.id not in known)
+        await _meet(links[address], list(unmet.values()))
 
 
 def all_vote(nodes: Sequence[LiveNode]) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -16,10 +16,11 @@ from shoal.cli.errors import (
     ReplyError,
     UnavailableError,
 )
-from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect
+from shoal.cli.network.addresses import Address, is_ip
+from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect, resolve
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
 from shoal.cli.topology.info_fields import other_databases, parse_info
 from shoal.cli.topology.plain_ports import find_plain_port, refuse_plain_port
 from shoal.cli.topology.views import (
@@ -28,7 +29,7 @@ from shoal.cli.topology.views import (
     Topology,
     TopologyError,
     Unreachable,
-    node_address,
+    own_line,
     parse_cluster_nodes,
 )
 from shoal.cluster.slots import SLOT_COUNT, home_slot
@@ -45,6 +46,9 @@ class Cluster:
         self.credentials = credentials
         self._connections: dict[str, Client] = {}
         self._silent: set[str] = set()
+        self._entry = seed
+        """The seed, narrowed to one node if its name leads to several."""
+        self._endpoint_type: EndpointType | None = None
         self._plain_connections: dict[str, Client] = {}
         self._home: str | None = None
         """The owner of the selected database, if that is a whole one."""
@@ -66,7 +70,9 @@ class Cluster:
         first, seed = await self._read_seed()
         self._connections[first.id] = seed
         others = [line for line in first.view if not line.is_myself and line.is_addressable]
-        answers = await for_each(others, lambda line: self._read_other(line, seed.address))
+        endpoints = Endpoints(seed.address, self._endpoint_type or EndpointType.IP)
+        candidates = endpoints.candidates(first.view)
+        answers = await for_each(others, lambda line: self._read_other(line, candidates[line.id]))
         self.view = Topology(
             self.seed,
             (first, *(answer for answer in answers if isinstance(answer, LiveNode))),
@@ -130,7 +136,7 @@ class Cluster:
         """Read the seed's view, falling back to any other connected node."""
         known = {link.address: (node_id, link) for node_id, link in self._connections.items()}
         lost: CliError | None = None
-        for address in dict.fromkeys((self.seed, *known)):
+        for address in dict.fromkeys((self._entry, *known)):
             node_id, connected = known.get(address, ("", None))
             try:
                 return await self._read_first(address, connected)
@@ -143,7 +149,14 @@ class Cluster:
     async def _read_first(self, address: Address, connected: Client | None) -> tuple[LiveNode, Client]:
         link = connected or await connect(address, self.credentials)
         try:
-            return await read_node(link), link
+            node = await read_node(link)
+            if self._endpoint_type is None:
+                (slots,) = await link.call_many([("CLUSTER", "SLOTS")])
+                self._endpoint_type = parse_endpoint_type(slots)
+            if connected is None and await _leads_to_several(address, node.view):
+                # Later connections, such as that for a snapshot, must reach the same node.
+                self._entry = link.address = Address(link.peer_ip, address.port)
+            return replace(node, address=link.address), link
         except BaseException:
             if connected is None:
                 await link.aclose()
@@ -154,26 +167,47 @@ class Cluster:
         if dropped is not None:
             await dropped.aclose()
 
-    async def _read_other(self, line: NodeEntry, reached_at: Address) -> LiveNode | Unreachable:
-        try:
-            connection = self._connections.get(line.id)
-            if connection is None:
-                timeout = _SILENT_NODE_TIMEOUT if line.id in self._silent else CONNECT_TIMEOUT
-                address = node_address(line, reached_at)
-                connection = await connect(address, self.credentials, timeout=timeout)
-                self._connections[line.id] = connection
-            node = await read_node(connection)
-            self._silent.discard(line.id)
-        except (ConnectionLostError, ReplyError) as failure:
+    async def _read_other(self, line: NodeEntry, candidates: Sequence[Address]) -> LiveNode | Unreachable:
+        """Read a node on its open connection, or else at the first address where it answers with its ID."""
+        if line.id in self._connections:
+            candidates = [self._connections[line.id].address]
+        failures = []
+        for address in candidates:
+            try:
+                node = await self._read_at(line.id, address)
+            except (ConnectionLostError, ReplyError) as failure:
+                failures.append(str(failure))
+            except (NotInClusterModeError, TopologyError) as mismatch:
+                if len(candidates) == 1:
+                    raise
+                failures.append(str(mismatch))
+            else:
+                self._silent.discard(line.id)
+                return node
             await self._drop(line.id)
-            self._silent.add(line.id)
-            return Unreachable(line, str(failure))
-        if node.id != line.id:
+        self._silent.add(line.id)
+        return Unreachable(line, " / ".join(failures), candidates[0])
+
+    async def _read_at(self, node_id: str, address: Address) -> LiveNode:
+        """Read a node, connecting if necessary. Raises TopologyError if another node answers."""
+        if node_id not in self._connections:
+            timeout = _SILENT_NODE_TIMEOUT if node_id in self._silent else CONNECT_TIMEOUT
+            self._connections[node_id] = await connect(address, self.credentials, timeout=timeout)
+        node = await read_node(self._connections[node_id])
+        if node.id != node_id:
             raise TopologyError(
-                f"{connection.address} says it is node {node.id}, but {reached_at} knows it as {line.id}; "
+                f"{address} says it is node {node.id}, but the cluster knows it as {node_id}; "
                 "two nodes announce one address"
             )
         return node
+
+
+async def _leads_to_several(address: Address, view: Sequence[NodeEntry]) -> bool:
+    """Whether the host is a name for several nodes, such as that of a Compose service."""
+    hosts = {line.host for line in view if line.port == address.port}
+    if is_ip(address.host) or len(hosts) < 2:
+        return False
+    return len(hosts & await resolve(address.host)) > 1
 
 
 @asynccontextmanager
@@ -211,7 +245,7 @@ async def read_node(connection: Client) -> LiveNode:
             )
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
-    myself = next(line for line in view if line.is_myself)
+    myself = own_line(view)
     state = parse_info(text_of(info)) if isinstance(info, bytes) else {}
     node = LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view), state)
     return await _count_other_databases(connection, node) if node.databases > 1 else node

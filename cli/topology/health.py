@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from shoal.cli.console.wording import count
 from shoal.cli.topology.key_counts import KeyCounts
+from shoal.cli.topology.liveness import explain_absence, running_unread
 from shoal.cli.topology.views import SlotRange, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, ranges_to_bits, slots_of
 
@@ -31,6 +32,10 @@ class Health:
     uncovered: tuple[SlotRange, ...]
     multiple_owners: dict[int, list[str]]
     unreachable: tuple[str, ...]
+    running_unread: tuple[str, ...]
+    """The IDs of the nodes that are running, but that the tool could not read."""
+    unchecked: int
+    """The slot set of those nodes. It is part of `uncovered`, which has all slots that no answer claims."""
 
     @property
     def agreed_and_covered(self) -> bool:
@@ -44,15 +49,19 @@ class Health:
 
 def check(view: Topology, counts: KeyCounts | None = None) -> Health:
     """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
+    unclaimed = ALL_SLOTS & ~view.claimed_bits
+    running = running_unread(view)
+    running_lines = {line for node in view.nodes for line in node.view if line.id in running}
     return Health(
         disagreeing=tuple(_disagreements(view)),
         open_slots=tuple(find_open_slots(view)),
-        uncovered=ranges_of(ALL_SLOTS & ~view.claimed_bits),
+        uncovered=ranges_of(unclaimed),
         multiple_owners=_multiple_owners(view, counts or {}),
         unreachable=tuple(
-            f"{lost.line.host}:{lost.line.port} ({lost.line.id[:8]}...): {lost.reason}"
-            for lost in view.unreachable
+            f"{lost} ({lost.line.id[:8]}...): {explain_absence(view, lost)}" for lost in view.unreachable
         ),
+        running_unread=tuple(sorted(running)),
+        unchecked=unclaimed & ranges_to_bits(pair for line in running_lines for pair in line.ranges),
     )
 
 

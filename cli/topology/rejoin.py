@@ -10,9 +10,9 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
-from shoal.cli.topology.agreement import meet_command
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.lost_nodes import Gaps, find_gaps
+from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.views import LiveNode, Topology
 
 NEWCOMER_TIMEOUT = 60.0
@@ -82,11 +82,15 @@ async def reconnect(links: Links) -> None:
 async def _meet_disconnected(links: Links, last_met: dict[tuple[Address, Address], float]) -> bool:
     """Returns whether any nodes are disconnected."""
     nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
-    disconnected, now = find_disconnected(nodes), trio.current_time()
-    for node, peer in disconnected:
-        if now - last_met.get((node, peer), -_REPEAT_MEET_SECONDS) >= _REPEAT_MEET_SECONDS:
-            last_met[node, peer] = now
-            await links[node].call(*meet_command(links[peer], nodes[peer].line))
+    disconnected = find_disconnected(nodes)
+    now = trio.current_time()
+    due = [
+        pair for pair in disconnected if pair not in last_met or now - last_met[pair] >= _REPEAT_MEET_SECONDS
+    ]
+    peers = await read_peer_addresses((links[peer] for _, peer in due), may_have_moved=True)
+    for node, peer in due:
+        last_met[node, peer] = now
+        await links[node].call(*peers[peer].meet_command)
     return bool(disconnected)
 
 

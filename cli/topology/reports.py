@@ -8,6 +8,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.topology.health import Health
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology
+from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _DETAILS_SHOWN = 5
@@ -33,13 +34,20 @@ def report(
     printer.step("Check for open slots...")
     _report_open_slots(view, health, printer)
     printer.step("Check slots coverage...")
-    if health.uncovered:
-        printer.error("Not all 16384 slots are covered by nodes.")
-        printer.line(f"   not covered: {format_ranges(health.uncovered)}")
-    else:
-        printer.ok("All 16384 slots covered.")
+    _report_coverage(health, printer)
     if owners:
         _report_owners(health, printer)
+
+
+def _report_coverage(health: Health, printer: Printer) -> None:
+    if not health.uncovered:
+        printer.ok("All 16384 slots covered.")
+    if unserved := ranges_to_bits(health.uncovered) & ~health.unchecked:
+        printer.error("Not all 16384 slots are covered by nodes.")
+        printer.line(f"   not covered: {format_ranges(ranges_of(unserved))}")
+    if health.unchecked:
+        printer.error("Not all slots can be checked from here.")
+        printer.line(f"   not checked: {format_ranges(ranges_of(health.unchecked))}")
 
 
 def _report_open_slots(view: Topology, health: Health, printer: Printer) -> None:
@@ -142,6 +150,7 @@ def describe_health(health: Health) -> dict[str, Json]:
         ],
         "multiple_owners": {str(slot): list(nodes) for slot, nodes in health.multiple_owners.items()},
         "unreachable": list(health.unreachable),
+        "unreachable_from_here": list(health.running_unread),
     }
 
 

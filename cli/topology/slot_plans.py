@@ -8,15 +8,23 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import pairwise
+from typing import NamedTuple
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cluster.plans import Move, apportion, even_ranges, plan_moves
 
 SAFE_PRIMARIES = 3
+
+
+class _Place(NamedTuple):
+    """What can fail together with a node. Without a zone, its host counts as one."""
+
+    zone: str
+    host: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,21 +35,28 @@ class Shard:
     first: int
     last: int
     replicas: tuple[Address, ...]
+    hosts: Mapping[Address, str] = field(default_factory=dict, compare=False)
+    """As in `plan_cluster`."""
 
     @property
     def shared_hosts(self) -> int:
         """The number of nodes in the shard minus the number of distinct hosts."""
-        hosts = [self.primary.host, *(replica.host for replica in self.replicas)]
+        hosts = [self.hosts.get(address, address.host) for address in (self.primary, *self.replicas)]
         return len(hosts) - len(set(hosts))
 
 
 def plan_cluster(
-    addresses: Sequence[Address], replicas_per_primary: int, zones: Mapping[Address, str] | None = None
+    addresses: Sequence[Address],
+    replicas_per_primary: int,
+    zones: Mapping[Address, str] | None = None,
+    hosts: Mapping[Address, str] | None = None,
 ) -> list[Shard]:
     """Assign roles and slots to the nodes of a new cluster.
 
     Primaries are picked round-robin across zones and hosts. Where possible, no two nodes of a shard share a
     zone, or else a host. Leftover nodes become extra replicas.
+
+    `hosts` overrides the host in an address, which may be only that of a forwarded port.
     """
     if len(set(addresses)) != len(addresses):
         raise CliError("an address is given twice; name every node once")
@@ -50,12 +65,15 @@ def plan_cluster(
         raise CliError(
             f"too few nodes for --replicas {replicas_per_primary}; give at least {replicas_per_primary + 1}"
         )
-    places = {address: (zones or {}).get(address, address.host) for address in addresses}
-    interleaved = _interleave(_interleave(addresses, lambda address: address.host), places.__getitem__)
+    zones = zones or {}
+    hosts = {address: address.host for address in addresses} | dict(hosts or {})
+    places = {address: _Place(zones.get(address, host), host) for address, host in hosts.items()}
+    by_host = _interleave(addresses, lambda address: places[address].host)
+    interleaved = _interleave(by_host, lambda address: places[address].zone)
     primaries, spare = interleaved[:primary_count], interleaved[primary_count:]
     replicas = _place_replicas(primaries, spare, places)
     return [
-        Shard(primary, *bounds, tuple(replicas[index]))
+        Shard(primary, *bounds, tuple(replicas[index]), hosts)
         for index, (primary, bounds) in enumerate(zip(primaries, even_ranges(primary_count), strict=True))
     ]
 
@@ -72,7 +90,7 @@ def _interleave(addresses: Sequence[Address], place_of: Callable[[Address], str]
 
 
 def _place_replicas(
-    primaries: Sequence[Address], spare: Sequence[Address], places: Mapping[Address, str]
+    primaries: Sequence[Address], spare: Sequence[Address], places: Mapping[Address, _Place]
 ) -> list[list[Address]]:
     """Assign replicas round-robin, then swap pairs to separate nodes in one zone or on one host.
 
@@ -86,7 +104,7 @@ def _place_replicas(
     return [shard[1:] for shard in shards]
 
 
-def _exchange_once(shards: list[list[Address]], places: Mapping[Address, str]) -> bool:
+def _exchange_once(shards: list[list[Address]], places: Mapping[Address, _Place]) -> bool:
     """Swap the first pair of replicas whose swap lowers the number of shared zones, or else of hosts."""
     for left in shards:
         if _sharing(left, places) == 0:
@@ -104,9 +122,10 @@ def _exchange_once(shards: list[list[Address]], places: Mapping[Address, str]) -
     return False
 
 
-def _sharing(shard: Sequence[Address], places: Mapping[Address, str]) -> int:
+def _sharing(shard: Sequence[Address], places: Mapping[Address, _Place]) -> int:
     """A shared zone weighs more than any number of shared hosts."""
-    zones, hosts = {places[address] for address in shard}, {address.host for address in shard}
+    zones = {places[address].zone for address in shard}
+    hosts = {places[address].host for address in shard}
     return (len(shard) - len(zones)) * len(places) + len(shard) - len(hosts)
 
 

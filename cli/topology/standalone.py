@@ -119,7 +119,7 @@ class StandaloneGroup(Cluster):
             reason = f"the server at this address has no copy of {self.seed}"
         except (ConnectionLostError, ReplyError) as failure:
             reason = str(failure)
-        return Unreachable(standalone_entry(listed.address, self.seed), reason)
+        return Unreachable(standalone_entry(listed.address, self.seed), reason, listed.address)
 
 
 async def find_standalone(address: Address, credentials: Credentials) -> StandaloneNode | None:

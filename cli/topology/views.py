@@ -47,6 +47,22 @@ class NodeEntry:
     importing: tuple[tuple[int, str], ...] = ()
     ping_sent_ms: int = field(default=0, compare=False)
     """The Unix time of the ping that the node has not answered yet, or 0."""
+    hostname: str = ""
+
+    @property
+    def address(self) -> Address:
+        """The IP and port as listed. The tool may have to dial another address (see endpoints.py)."""
+        return Address(self.host, self.port)
+
+    @property
+    def listed_addresses(self) -> list[Address]:
+        """The addresses with the node's IP and with its host name, as far as it has them."""
+        return [Address(host, self.port) for host in (self.host, self.hostname) if host]
+
+    @property
+    def is_heard(self) -> bool:
+        """Whether the viewer is connected to this node, and does not suspect it."""
+        return self.connected and self.is_addressable and not self.flags & {"fail", "fail?"}
 
     @property
     def is_primary(self) -> bool:
@@ -73,6 +89,11 @@ def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     if sum(line.is_myself for line in lines) != 1:
         raise TopologyError("the server's CLUSTER NODES does not name the server itself")
     return lines
+
+
+def own_line(view: Iterable[NodeEntry]) -> NodeEntry:
+    """Return the line in which a view describes the viewer."""
+    return next(line for line in view if line.is_myself)
 
 
 def _parse_line(line: str) -> NodeEntry:
@@ -111,6 +132,7 @@ def _parse_fields(
         migrating=tuple(migrating),
         importing=tuple(importing),
         ping_sent_ms=_parse_number(ping),
+        hostname=_parse_hostname(address),
     )
 
 
@@ -133,6 +155,12 @@ def _parse_node_address(text: str) -> tuple[str, int, int]:
         raise TopologyError(f"{text[:100]!r} is not the address of a node")
     host = host.removeprefix("[").removesuffix("]")
     return host, int(port), int(bus_port) if at else int(port) + BUS_PORT_OFFSET
+
+
+def _parse_hostname(address: str) -> str:
+    """Extract the host name, which follows the first comma. Auxiliary fields may come after it."""
+    _, *extras = address.split(",")
+    return extras[0] if extras else ""
 
 
 def _is_port(text: str) -> bool:
@@ -172,7 +200,7 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class LiveNode:
-    """A reachable node: its own line, its address, its key count and its whole view.
+    """A reachable node: its own line, the address that the tool dials, its key count and its whole view.
 
     `state` has the fields of CLUSTER INFO. `other_databases` counts the keys of those above 0 that have any.
     """
@@ -244,6 +272,16 @@ class Unreachable:
 
     line: NodeEntry
     reason: str
+    address: Address
+    """The first address that the tool tried."""
+
+    @property
+    def symptom(self) -> str:
+        """The reason, without its guess that the node is down."""
+        return self.reason.replace("; is the server running?", "")
+
+    def __str__(self) -> str:
+        return str(self.address) if self.line.is_addressable else self.line.id
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,8 +304,13 @@ class Topology:
         """
         claimed = self.claimed_bits
         orphaned = {line.id for node in self.nodes for line in node.view if line.slot_bits & ~claimed}
-        displaced = [Unreachable(line, "another node has taken its address") for line in self.displaced]
-        return [lost for lost in (*self.unreachable, *displaced) if lost.line.id in orphaned]
+        return [lost for lost in self.absent if lost.line.id in orphaned]
+
+    @property
+    def absent(self) -> list[Unreachable]:
+        """The unreachable and the displaced nodes."""
+        reason = "another node has taken its address"
+        return [*self.unreachable, *(Unreachable(line, reason, line.address) for line in self.displaced)]
 
     @property
     def displaced(self) -> list[NodeEntry]:
@@ -305,15 +348,33 @@ class Topology:
         return [node for node in self.replicas if node.line.primary_id == primary_id]
 
     def find(self, text: str) -> LiveNode:
-        """Find a node by id, address, unique id prefix or unique port. Raises CliError."""
+        """As `find_member`, but the node must have answered."""
+        node = self.find_member(text)
+        if isinstance(node, Unreachable):
+            raise CliError(
+                f"node {node} does not answer: {node.symptom}", [f"See shoal why {node.line.id} {self.seed}"]
+            )
+        return node
+
+    def find_member(self, text: str) -> LiveNode | Unreachable:
+        """Find a node by ID, dialed or listed address, unique ID prefix or unique port. Raises CliError.
+
+        A node that answers wins over an absent one, whose address it may have taken.
+        """
         for node in self.nodes:
             if node.id == text.lower() or str(node.address) == text:
                 return node
-        matches = [
-            node
-            for node in self.nodes
-            if text and (node.id.startswith(text.lower()) or str(node.address.port) == text)
-        ]
+        lines = (line for node in self.nodes for line in node.view)
+        listed = {line.id for line in lines if text in map(str, line.listed_addresses)}
+
+        def is_named(member: LiveNode | Unreachable) -> bool:
+            is_prefix = bool(text) and member.line.id.startswith(text.lower())
+            is_address = text in (str(member.address), str(member.address.port))
+            return is_prefix or is_address or member.line.id in listed
+
+        matches: list[LiveNode | Unreachable] = [node for node in self.nodes if is_named(node)]
+        if not matches:
+            matches = [lost for lost in self.absent if is_named(lost)]
         if len(matches) == 1:
             return matches[0]
         known = ", ".join(str(node.address) for node in self.nodes)

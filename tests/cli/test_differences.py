@@ -8,7 +8,7 @@ import pytest
 import Stemmer
 import trio
 
-from shoal.cli.diagnosis.settings import loopback_addresses
+from shoal.cli.diagnosis.settings import announcing_loopback, loopback_addresses
 from shoal.cli.network.addresses import Address
 from shoal.cli.settings.defaults import DEFAULTS
 from shoal.cli.settings.differences import Comparison
@@ -85,7 +85,8 @@ def test_users_are_compared_by_what_they_may_do(first, second, is_same):
     [("127.0.0.1", "* -::*", 1), ("::1", "0.0.0.0", 1), ("127.0.0.1", "127.0.0.1", 0), ("10.0.0.1", "*", 0)],
 )
 def test_a_loopback_address_is_a_risk_if_the_node_listens_on_all(host, bind, warns):
-    assert len(list(loopback_addresses(two_shards({"bind": bind}, host=host)))) == warns
+    nodes = announcing_loopback(two_shards({"bind": bind}, host=host))
+    assert len(list(loopback_addresses(nodes))) == warns
 
 
 def test_the_tool_knows_the_defaults_of_the_server():

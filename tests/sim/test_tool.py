@@ -144,6 +144,7 @@ def test_fix_leaves_an_undecided_handoff_alone_and_check_names_the_way_out():
     move = Move()
     move.hold_in_handoff()
     move.target.kill()
+    move.run_until(lambda: move.source.view.nodes[move.target.id].fail, "the failure is noticed")
     with pytest.raises(CliError, match="being migrated"):
         run_tool(move, "fix", "--yes", "--fix-with-unreachable-masters", "--timeout", 200)
     status, report = run_tool(move, "check")

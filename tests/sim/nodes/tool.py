@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from collections.abc import Mapping
 from functools import cache
 from types import SimpleNamespace
 from typing import Any
@@ -15,7 +16,9 @@ import trio.testing
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
 from shoal.cli.network.client import Credentials
+from shoal.cli.node_names import resolve_node_options
 from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.network import Address
 from tests.sim.nodes.node import Node
 
 _parser = cache(build_parser)
@@ -51,11 +54,11 @@ class _Clock(trio.abc.Clock):
 class _Stream:
     """Stands in for a `trio.SocketStream`."""
 
-    def __init__(self, cluster: Cluster, clock: _Clock, host: str, port: int) -> None:
-        self._socket, self._input = cluster.network.connect("127.0.0.1", (host, port)), []
+    def __init__(self, cluster: Cluster, clock: _Clock, dialed: Address, reached: Address) -> None:
+        self._socket, self._input = cluster.network.connect("127.0.0.1", reached), []
         self._socket.on_data = self._socket.on_close = self._received
         self._clock, self._readers = clock, trio.lowlevel.ParkingLot()
-        self.socket = SimpleNamespace(getpeername=lambda: (host, port))
+        self.socket = SimpleNamespace(getpeername=lambda: dialed)
 
     def _received(self, data: bytes = b"") -> None:
         self._input.append(data)
@@ -77,20 +80,35 @@ class _Stream:
 
 
 def run_tool(
-    cluster: Cluster, command: str, *arguments: object, first: Node | None = None
+    cluster: Cluster,
+    command: str,
+    *arguments: object,
+    first: Node | None = None,
+    published: Mapping[Address, Address] | None = None,
 ) -> tuple[int, dict[str, Any]]:
-    """Run `shoal COMMAND FIRST ARGUMENTS --json`. Returns the exit status and the document."""
+    """Run `shoal COMMAND FIRST ARGUMENTS --json`. Returns the exit status and the document.
+
+    With `published`, the tool reaches only these addresses, each of which is forwarded to a node's own.
+    It then starts at the first of them.
+    """
 
     async def connect(host: str, port: int) -> _Stream:
-        return _Stream(cluster, clock, host, port)
+        dialed = host, port
+        if published is None:
+            return _Stream(cluster, clock, dialed, dialed)
+        if dialed not in published:
+            await trio.sleep_forever()
+        return _Stream(cluster, clock, dialed, published[dialed])
 
     async def main() -> int | None:
         with clock.scope:
+            if "seed" in options:
+                await resolve_node_options(options, Credentials())
             return await options.declaration.bind(options, Credentials(), Printer(as_json=True, out=out))()
         return None
 
     clock = _Clock(cluster)
-    host, port = (first or cluster.alive[0]).address
+    host, port = next(iter(published)) if published else (first or cluster.alive[0]).address
     options, out = _parser().parse([*command.split(), f"{host}:{port}", *map(str, arguments)]), io.StringIO()
     if command != "create":
         (options.seed,) = options.seeds
