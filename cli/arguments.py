@@ -47,7 +47,7 @@ def build_parser() -> SubcommandParser:
             *(observing.Dashboard(), observing.Top(), observing.Events()),
         ),
         "change any cluster": (
-            *(membership.Create(), membership.AddNode(), membership.DelNode()),
+            *(membership.Create(), membership.AddNode(), membership.DelNode(), membership.Failover()),
             *(slots.Reshard(), slots.Rebalance(), slots.Fix(), membership.SetTimeout()),
         ),
         "copy data and check files": (

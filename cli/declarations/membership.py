@@ -1,4 +1,4 @@
-"""The commands that form a cluster, and add and remove its nodes."""
+"""The commands that form a cluster, add and remove its nodes, and change their roles."""
 
 from __future__ import annotations
 
@@ -8,11 +8,20 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import NodeAction, SeedAction, natural, path_name, positive
+from shoal.cli.console.argument_values import (
+    NodeAction,
+    SeedAction,
+    apply_url,
+    natural,
+    path_name,
+    positive,
+    seconds,
+)
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_move_options, add_option, add_seed, migrate_options
 from shoal.cli.errors import CliError
+from shoal.cli.network.addresses import parse_seeds
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -143,6 +152,66 @@ class DelNode(Command):
             node_id=options.node,
             dry_run=options.dry_run,
             yes=options.yes,
+        )
+
+
+class Failover(Command):
+    name = "failover"
+    summary = "promote a replica, and wait until it serves"
+    examples = (
+        "  shoal failover 127.0.0.1:7003             this replica, or the best one of this primary\n"
+        "  shoal failover 127.0.0.1:7000 NODE_ID\n"
+        "  shoal failover 127.0.0.1:7003 --force     its primary is down"
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument("node", metavar="NODE", help="id or address of the replica, or of its primary")
+        mode = parser.add_mutually_exclusive_group()
+        mode.add_argument("--force", action="store_true", help="do not wait for the primary; may lose writes")
+        mode.add_argument(
+            "--takeover", action="store_true", help="as --force, and without the votes of a majority"
+        )
+        parser.add_argument("--seconds", type=seconds, default=30, help="when to stop waiting (default 30)")
+        parser.add_argument("--dry-run", action="store_true", help="show the replica, change nothing")
+        add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
+
+    def prepare(self, options: Namespace) -> None:
+        """Without a seed, find the cluster through the node itself."""
+        from shoal.cli.seeds import seeds_for_subject
+
+        if options.seeds:
+            return
+        if ":" not in options.node:
+            options.seeds = seeds_for_subject(options.node)
+            return
+        try:
+            given = parse_seeds(options.node)
+        except ValueError as problem:
+            raise CliError(str(problem)) from None
+        if len(given.addresses) > 1:
+            raise CliError("give one node")
+        apply_url(given, options)
+        options.seeds = given.addresses
+        options.node = str(given.addresses[0])
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.failover import Mode, run_failover
+
+        mode = Mode.NORMAL
+        if options.force:
+            mode = Mode.FORCE
+        elif options.takeover:
+            mode = Mode.TAKEOVER
+        return partial(
+            run_failover,
+            options.seed,
+            credentials,
+            printer,
+            node=options.node,
+            mode=mode,
+            timeout=options.seconds,
+            dry_run=options.dry_run,
         )
 
 

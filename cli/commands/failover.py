@@ -1,0 +1,239 @@
+"""`shoal failover`: promote a replica, and wait until it serves its shard."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from enum import StrEnum
+
+import trio
+
+from shoal.cli.console.output import Json, Printer, text_of
+from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials
+from shoal.cli.repair.lost_nodes import newest_first
+from shoal.cli.topology.agreement import GossipNudger
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
+from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.liveness import refuse_if_running, running_unread
+from shoal.cli.topology.progress import pause_between_polls
+from shoal.cli.topology.reports import describe
+from shoal.cli.topology.views import LiveNode, Topology, Unreachable
+from shoal.cluster.slot_sets import ALL_SLOTS
+
+_FORCE_ADVICE = "To promote it without the writes that it has missed, add --force."
+
+
+class Mode(StrEnum):
+    """The variants of CLUSTER FAILOVER."""
+
+    NORMAL = "normal"
+    FORCE = "force"
+    TAKEOVER = "takeover"
+
+
+async def run_failover(
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    node: str,
+    mode: Mode,
+    timeout: float,
+    dry_run: bool,
+) -> int:
+    """Promote `node`, or the best of its replicas. Returns 0 once that serves as the primary."""
+    async with open_cluster(seed, credentials) as cluster:
+        replica = await _choose_replica(cluster, cluster.view.find_member(node), mode)
+        if replica.line.primary_id is None:
+            raise CliError(f"{replica.address} does not know its primary; see shoal why {replica.address}")
+        primary = cluster.view.find_member(replica.line.primary_id)
+        await _require_possible(cluster, replica, primary, mode)
+        printer.step(f"Promoting {replica.address} in place of {_name_of(primary)}")
+        if mode is not Mode.NORMAL:
+            printer.warning(f"With --{mode}, writes that the replica has not received may be lost.")
+
+        started = trio.current_time()
+        if dry_run:
+            printer.line("Simulated only: nothing was changed.")
+        else:
+            await _request_failover(cluster.connection(replica.id), mode)
+            if not await _wait_until_promoted(cluster, replica.id, started + timeout):
+                raise _timeout_error(replica, mode, timeout)
+            await _wait_until_settled(cluster, replica, primary, started + timeout, printer)
+        printer.document(
+            {
+                "promoted": not dry_run,
+                "mode": mode.value,
+                "primary": _describe(replica),
+                "former_primary": _describe(primary),
+                "seconds": round(trio.current_time() - started, 3),
+                "nodes": describe(cluster.view),
+            }
+        )
+    return 1 if printer.errors else 0
+
+
+async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode: Mode) -> LiveNode:
+    """Return the named node if it is a replica, and otherwise its replica with the newest data.
+
+    A replica that is configured never to take over must be named itself.
+    """
+    view = cluster.view
+    if not named.line.is_primary:
+        refuse_if_running(view, [named.line.id])
+        return view.find(named.line.id)
+    if isinstance(named, LiveNode) and named.is_witness:
+        raise CliError(f"{named.address} is a witness, which holds no data; give a replica or its primary")
+
+    replicas = view.replicas_of(named.line.id)
+    if not replicas or mode is not Mode.NORMAL:  # a replica that we cannot read may have newer data
+        refuse_if_running(
+            view, (lost.line.id for lost in view.unreachable if lost.line.primary_id == named.line.id)
+        )
+    if not replicas:
+        raise CliError(
+            f"{_name_of(named)} has no replica that answers",
+            [
+                f"If it has been replaced already, shoal check {view.seed} shows the primaries.",
+                "Otherwise, start a replica, or add one with shoal add-node.",
+            ],
+        )
+    willing = [node for node in replicas if "nofailover" not in node.line.flags]
+    if not willing:
+        raise CliError(
+            f"the replicas of {_name_of(named)} are configured not to take over; "
+            f"to promote one anyway, name it, such as {replicas[0].address}"
+        )
+    info = {node.id: await _read_replication(cluster.connection(node.id)) for node in willing}
+    linked = [node for node in willing if not _is_link_down(info[node.id])]
+    # A connected replica catches up in a normal failover. A forced one has only the data that is there.
+    candidates = newest_first(linked if linked and mode is Mode.NORMAL else willing, info)
+    return max(candidates, key=lambda node: _durable_marker(info[node.id]))
+
+
+async def _require_possible(
+    cluster: Cluster, replica: LiveNode, primary: LiveNode | Unreachable, mode: Mode
+) -> None:
+    """Refuse a failover that Redis would accept, and then let time out."""
+    if mode is not Mode.TAKEOVER and not primary.line.ranges:
+        raise CliError(f"{_name_of(primary)} has no slots, so there can be no election; add --takeover")
+    if mode is not Mode.NORMAL:
+        return
+    if isinstance(primary, Unreachable) and primary.line.id not in running_unread(cluster.view):
+        raise CliError(f"{primary} is down, so it cannot hand over to {replica.address}", [_FORCE_ADVICE])
+    if _is_link_down(await _read_replication(cluster.connection(replica.id))):
+        raise CliError(
+            f"{replica.address} is not in sync with its primary",
+            [f"Wait for that, or see shoal why {replica.address}", _FORCE_ADVICE],
+        )
+
+
+async def _request_failover(replica: Client, mode: Mode) -> None:
+    option = () if mode is Mode.NORMAL else (mode.name,)
+    (reply,) = await replica.call_many([("CLUSTER", "FAILOVER", *option)])
+    expect_ok(reply, f"asking {replica.address} to take over")
+
+
+async def _wait_until_promoted(cluster: Cluster, node_id: str, deadline: float) -> bool:
+    """Poll only the replica, so as not to slow the voters down while writes are paused."""
+    while True:
+        try:
+            if (await read_node(cluster.connection(node_id))).is_primary:
+                return True
+        except UnavailableError:
+            await cluster.load()  # a node may close its connections when its role changes
+        if trio.current_time() >= deadline:
+            return False
+        await pause_between_polls(len(cluster.view.nodes))
+
+
+def _timeout_error(replica: LiveNode, mode: Mode, timeout: float) -> CliError:
+    needs = "the votes of a majority. If that is lost for good, use --takeover"
+    if mode is Mode.NORMAL:
+        needs = "to catch up with its primary, and the votes of a majority"
+    return CliError(
+        f"{replica.address} did not take over within {timeout:g} seconds",
+        [f"It needs {needs}.", f"See shoal why {replica.address}"],
+    )
+
+
+async def _wait_until_settled(
+    cluster: Cluster, promoted: LiveNode, former: LiveNode | Unreachable, deadline: float, printer: Printer
+) -> None:
+    """Wait until the new primary serves and the other nodes follow it, and report the outcome."""
+    followers = [node for node in cluster.view.replicas_of(former.line.id) if node.id != promoted.id]
+    if isinstance(former, LiveNode):
+        followers.append(former)
+    nudger = GossipNudger()
+    while True:
+        view = await cluster.load()
+        is_serving = await _is_serving(cluster, promoted.id)
+        has_other_outage = view.claimed_bits != ALL_SLOTS and not running_unread(view)
+        lagging = _uninformed(view, promoted.id)
+        lagging += [node.address for node in followers if not await _follows(cluster, node.id, promoted.id)]
+        if ((is_serving or has_other_outage) and not lagging) or trio.current_time() >= deadline:
+            break
+        with suppress(UnavailableError, ReplyError):  # gossip gets there too, only later
+            links = {node.address: cluster.connection(node.id) for node in view.nodes}
+            await nudger.nudge(links, {node.address: node.view for node in view.nodes})
+        await pause_between_polls(len(view.nodes))
+
+    for address in dict.fromkeys(lagging):
+        printer.warning(f"{address} has not caught up with the failover yet. See shoal why {address}")
+    if is_serving:
+        printer.ok(f"{promoted.address} is the primary now.")
+    else:
+        printer.error(
+            f"{promoted.address} has taken over, but does not serve. See shoal why cluster {promoted.address}"
+        )
+
+
+def _uninformed(view: Topology, primary_id: str) -> list[Address]:
+    """Return the nodes that still take the new primary for a replica."""
+    return [
+        node.address
+        for node in view.nodes
+        if any(line.id == primary_id and not line.is_primary for line in node.view)
+    ]
+
+
+async def _is_serving(cluster: Cluster, primary_id: str) -> bool:
+    node = next((each for each in cluster.view.primaries if each.id == primary_id), None)
+    if node is None:
+        return False
+    state = {**node.state, **await _read_replication(cluster.connection(primary_id))}
+    return state.get("cluster_state") != "fail" and state.get("durable_status", "ok") == "ok"
+
+
+async def _follows(cluster: Cluster, node_id: str, primary_id: str) -> bool:
+    """Whether the node is a connected replica of this primary."""
+    if any(node.id == node_id for node in cluster.view.replicas_of(primary_id)):
+        with suppress(UnavailableError):
+            return not _is_link_down(await _read_replication(cluster.connection(node_id)))
+    return False
+
+
+async def _read_replication(link: Client) -> Mapping[str, str]:
+    """Read INFO replication. The result is empty if the user may not run INFO."""
+    (reply,) = await link.call_many([("INFO", "replication")])
+    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+
+
+def _is_link_down(replication: Mapping[str, str]) -> bool:
+    return replication.get("master_link_status") == "down"
+
+
+def _durable_marker(replication: Mapping[str, str]) -> int:
+    """Return a replica's position in durable mode, which outlasts a restart. Otherwise it is 0."""
+    marker = replication.get("durable_marker", "")
+    return int(marker[:20]) if marker.isdecimal() else 0
+
+
+def _name_of(node: LiveNode | Unreachable) -> str:
+    return str(node.address if isinstance(node, LiveNode) else node)
+
+
+def _describe(node: LiveNode | Unreachable) -> Json:
+    return {"id": node.line.id, "address": str(node.address)}
