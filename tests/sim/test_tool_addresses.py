@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cli.errors import CliError
-from shoal.cli.topology import names
+from shoal.cli.topology import discovery, names
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
@@ -83,3 +83,40 @@ def test_a_node_is_known_by_every_address_that_leads_to_it(monkeypatch):
     assert target_of(f"second:{PORT}") == target_of("127.0.0.1:7001") == second.id
     with pytest.raises(CliError, match="leads to several nodes"):
         target_of(f"service:{PORT}")
+
+
+def test_a_seed_whose_name_leads_to_several_nodes_is_dialed_by_its_ip(monkeypatch):
+    cluster = Cluster(0, (0, 0))
+
+    async def resolve(host):
+        return {node.host for node in cluster.nodes}
+
+    monkeypatch.setattr(discovery, "resolve", resolve)
+    published = {("service", PORT): cluster.nodes[0].address} | own_addresses(cluster.nodes)
+    _, report = run_tool(cluster, "check", published=published)
+    assert [node["address"] for node in report["nodes"]] == [f"{node.host}:{PORT}" for node in cluster.nodes]
+
+
+def test_containers_form_a_cluster_grow_and_shrink_from_their_host():
+    cluster = Cluster(0, ())
+    nodes = [cluster.add_node(f"10.0.0.{number}") for number in range(3)]
+    published = {}
+    for port, node in enumerate(nodes, 7000):
+        cluster.ask(node, "CONFIG", "SET", "cluster-announce-client-ipv4", "127.0.0.1")
+        cluster.ask(node, "CONFIG", "SET", "cluster-announce-client-port", port)
+        published["127.0.0.1", port] = node.address
+
+    def succeed(*command):
+        status, report = run_tool(cluster, *command, published=published)
+        assert status == 0, report
+        return report
+
+    created = succeed("create", "127.0.0.1:7001", "--replicas", 1, "--yes")
+    assert "same host" not in str(created["warnings"])
+    cluster.ask(nodes[0], "SET", KEY, "value")
+    succeed("add-node 127.0.0.1:7002")
+    succeed("reshard", "--ranges", 0, "--to", f"{nodes[2].host}:{PORT}", "--key-by-key", "--yes")
+    succeed("failover", "127.0.0.1:7001")
+    assert succeed("del-node", "127.0.0.1:7002", "--yes")["moved_atomically"] == 1
+    assert cluster.ask(nodes[1], "GET", KEY) == "value"
+    assert why(cluster, nodes[0], published=published) == {}

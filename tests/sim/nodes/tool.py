@@ -15,6 +15,7 @@ import trio.testing
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
+from shoal.cli.network.addresses import is_ip
 from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve_node_options
 from tests.sim.nodes.cluster import Cluster
@@ -58,7 +59,7 @@ class _Stream:
         self._socket, self._input = cluster.network.connect("127.0.0.1", reached), []
         self._socket.on_data = self._socket.on_close = self._received
         self._clock, self._readers = clock, trio.lowlevel.ParkingLot()
-        self.socket = SimpleNamespace(getpeername=lambda: dialed)
+        self.socket = SimpleNamespace(getpeername=lambda: dialed if is_ip(dialed[0]) else reached)
 
     def _received(self, data: bytes = b"") -> None:
         self._input.append(data)
