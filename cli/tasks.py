@@ -61,6 +61,36 @@ async def first_of(*functions: Callable[[], Awaitable[Result]]) -> Result:
     return results[0]
 
 
+async def wind_down_on_interrupt(
+    work: Callable[[], Awaitable[None]], wind_down: Callable[[], Awaitable[None]]
+) -> None:
+    """Run `work`. After Ctrl-C, let it go on until `wind_down` returns or Ctrl-C is pressed again.
+
+    The interrupt is then raised as usual. Call this in the main task, to which trio delivers it.
+    """
+    failures: list[CliError] = []
+
+    @trio.lowlevel.enable_ki_protection
+    async def run() -> None:
+        try:
+            await work()
+        except CliError as failure:
+            failures.append(failure)
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        try:
+            await trio.sleep_forever()
+        except KeyboardInterrupt as interrupt:
+            try:
+                await wind_down()
+            finally:
+                raise interrupt  # also if the end of the work has cancelled the wait
+    if failures:
+        raise failures[0]
+
+
 async def until(condition: Callable[[], bool]) -> None:
     """Poll an external condition that cannot wake a task, such as the exit of a process."""
     while True:

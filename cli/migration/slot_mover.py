@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
+import trio
+
 from shoal.cli.console.output import text_of
+from shoal.cli.console.terminal import print_stderr
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
 from shoal.cli.migration.batches import group_slots
@@ -14,18 +18,20 @@ from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
-from shoal.cli.tasks import for_each
+from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
 from shoal.cli.topology.databases import homes_among, name_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import count_keys, keys_to_move
+from shoal.cli.topology.reports import format_ranges
 from shoal.cluster.plans import Move
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _CONCURRENT_SOURCES = 4
 _LANES = 2
+_WIND_DOWN_SECONDS = 10
 _KEYS_PER_MIGRATION = 500_000
 """Limits the memory for two copies of the keys, and the work that an interruption undoes."""
 
@@ -64,12 +70,36 @@ class SlotMover:
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
+        self._open_slots: set[int] = set()
+        """The slots that are being moved key by key right now."""
+        self._is_interrupted = False
         self.keys_moved = 0
         self.slots_moved = 0
         self.bytes_moved = 0
         self.slots_moved_atomically = 0
 
     async def execute(self, moves: Sequence[Move]) -> None:
+        """Run the moves. After Ctrl-C, finish the slots that are open, or say which stay open."""
+        await wind_down_on_interrupt(lambda: self._execute_all(moves), self._finish_open_slots)
+
+    async def _finish_open_slots(self) -> None:
+        self._is_interrupted = True
+        if not self._open_slots:
+            return
+        try:
+            amount = count(len(self._open_slots), "open slot")
+            self._progress.warn(f"Finishing {amount} first. Ctrl-C again stops at once.")
+            with trio.move_on_after(_WIND_DOWN_SECONDS):
+                await until(lambda: not self._open_slots)
+        finally:
+            if self._open_slots:
+                print_stderr(
+                    f"Slots {format_ranges(tuple(slot_ranges(sorted(self._open_slots))))} stay open. "
+                    "No key is lost, but commands with several keys or for all shards may fail until you "
+                    f"resume the move, or run: shoal fix {self._cluster.seed}"
+                )
+
+    async def _execute_all(self, moves: Sequence[Move]) -> None:
         """Run the moves one target at a time, with that target's sources running concurrently.
 
         Taking slots raises the target's config epoch without a vote. Two concurrent targets could pick the
@@ -84,7 +114,10 @@ class SlotMover:
             await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
-        move, counts = work[0], dict(zip(work[0].slots, work[1], strict=True))
+        if self._is_interrupted:
+            return
+        move, key_counts = work
+        counts = dict(zip(move.slots, key_counts, strict=True))
         if not self._options.key_by_key:
             try:
                 await self._move_atomically(move, counts)
@@ -152,7 +185,11 @@ class SlotMover:
             async with connected(address, self._cluster.credentials) as source:
                 route = await route_between(self._cluster, move.source, move.target, source)
                 for group in groups:
+                    if self._is_interrupted:
+                        return
+                    self._open_slots.update(group)
                     await self._move_group(route, group)
+                    self._open_slots.difference_update(set(group) - self.guard.refused.keys())
 
         await for_each(range(_LANES), lane)
 

@@ -30,7 +30,7 @@ def scale(local, *words: object) -> list[tuple[int, str]]:
 
 
 def interrupt_scale(local, *words: object) -> None:
-    """Press Ctrl-C while slots move key by key, which leaves some of them open."""
+    """Press Ctrl-C while slots move key by key."""
     command = shoal_command(*local.argv("scale", "--pipeline", 1, *words))
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert any(line.startswith("Moving") for line in process.stdout)

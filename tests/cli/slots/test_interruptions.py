@@ -101,7 +101,7 @@ def test_fix_killed_in_the_middle_is_finished_by_fix(cluster: list[str]) -> None
 def test_the_resume_command_printed_after_ctrl_c_can_be_pasted(cluster: list[str]) -> None:
     """The command must stay on one line on an 80-column terminal."""
     fill(cluster[0], KEYS)
-    argv = ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-11", "--pipeline", 1, "--yes")
+    argv = ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-299", "--pipeline", 1, "--yes")
     ours, theirs = os.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
     running = subprocess.Popen(shoal_command(*argv), stdin=theirs, stdout=theirs, stderr=theirs)

@@ -142,8 +142,8 @@ def test_a_killed_reshard_is_continued_by_running_it_again(cluster: list[str]) -
 
 
 def test_an_interrupt_says_how_to_move_the_rest(cluster: list[str]) -> None:
-    fill(cluster[0], keys_in_slots(range(4), 2000), size=200)
-    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-3", "--pipeline", "1", "--yes"]
+    fill(cluster[0], keys_in_slots(range(16), 501), size=200)
+    argv = ["reshard", cluster[0], "--to", cluster[1], "--ranges", "0-15", "--pipeline", "1", "--yes"]
     running = subprocess.Popen(
         shoal_command(*argv), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     )
