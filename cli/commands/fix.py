@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
+from functools import partial
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
@@ -21,6 +23,7 @@ from shoal.cli.repair.plan import (
     slots_in_question,
 )
 from shoal.cli.repair.slot_repair import Repairer
+from shoal.cli.repair.stray_keys import name_strays
 from shoal.cli.repair.successors import find_successors, missing_targets, parse_shards
 from shoal.cli.topology.advice import advise_on_migration
 from shoal.cli.topology.agreement import GossipNudger
@@ -48,6 +51,7 @@ async def run_fix(
     *,
     search_multiple_owners: bool,
     with_unreachable: bool,
+    discard_strays: bool = False,
     dry_run: bool,
     yes: bool,
 ) -> int:
@@ -64,12 +68,9 @@ async def run_fix(
                 printer.document(_document(cluster.view, check(cluster.view), [], 0))
                 return 1
             await lost_nodes.carry_out(cluster, rescue)
-        if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
-            details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
-            raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
-        await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
-        await lost_nodes.require_down(cluster)
-        repairs = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
+        await _wait_until_stable(cluster, printer, options)
+        diagnose = partial(_diagnose, cluster, printer, search_multiple_owners, discard_strays)
+        repairs = await diagnose()
         mistaken = mistaken_views(cluster.view)
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
             _refuse_with_unreachable(cluster.view, printer, repairs)
@@ -78,13 +79,12 @@ async def run_fix(
         repairs = [repair for repair in repairs if not rescued >> repair.slot & 1]
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
+        warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
             health = check(cluster.view)
             printer.document(_document(cluster.view, health, repairs, 0))
             return 0 if health.sound and not repairs else 1
-        if any(repair.claim for repair in repairs) and not confirm(
-            printer, "Fix these problems as planned?", assume_yes=yes
-        ):
+        if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
         left, keys_moved, conflicts = repairs, 0, list[Conflict]()
@@ -94,17 +94,55 @@ async def run_fix(
                 moved, failures = await _repair(cluster, doable, printer, options, conflicts)
                 keys_moved += moved
                 agreed = await _reach_agreement(cluster)
-                left = await _diagnose(cluster, printer, search_multiple_owners=search_multiple_owners)
-                needs_consent = not yes and any(repair.claim for repair in left)
+                left = await diagnose()
+                needs_consent = not yes and any(repair.needs_consent for repair in left)
                 if not (left or failures) or needs_consent or cluster.view.unreachable:
                     break
                 await lost_nodes.refuse_to_drop_keys(cluster, left)
         finally:
             _report_conflicts(conflicts, printer)
+        if warning:
+            printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts))
     return 0 if health.sound and not left and agreed and not failures else 1
+
+
+async def _wait_until_stable(cluster: Cluster, printer: Printer, options: MigrateOptions) -> None:
+    """Let the nodes finish their migrations and agree. Raises CliError if a repair would be unsafe."""
+    if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
+        details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
+        raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
+    await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
+    await lost_nodes.require_down(cluster)
+
+
+def _must_ask(repairs: Sequence[Repair]) -> bool:
+    """Whether the plan needs a confirmation. Scripts get stray keys back without one, as from redis-cli."""
+    has_strays = any(repair.stray_holders for repair in repairs)
+    return any(repair.needs_consent for repair in repairs) or (has_strays and sys.stdin.isatty())
+
+
+async def _warn_of_strays(
+    cluster: Cluster, repairs: Sequence[Repair], printer: Printer, search_multiple_owners: bool
+) -> str:
+    """Say what the plan does with stray keys. Returns the warning, or an empty string if there are none."""
+    names = await name_strays(cluster, repairs)
+    if not names:
+        return ""
+    if any(repair.discards for repair in repairs):
+        warning = f"This repair deletes stray keys, which may be the only copies: {names}"
+        printer.warning(warning)
+        return warning
+    warning = f"This repair brings back stray keys, which may be outdated or deleted by now: {names}"
+    printer.warning(warning)
+    search = " --search-multiple-owners" if search_multiple_owners else ""
+    printer.warning(
+        "Clients have been using their slots without them, but they may be the only copies. "
+        f"To delete them instead: shoal fix {cluster.seed}{search} --erase-stray-keys"
+    )
+    return warning
 
 
 async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
@@ -118,7 +156,9 @@ async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
     return rescue
 
 
-async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owners: bool) -> list[Repair]:
+async def _diagnose(
+    cluster: Cluster, printer: Printer, search_multiple_owners: bool, discard_strays: bool
+) -> list[Repair]:
     """Report the problems and plan the repairs."""
     view = cluster.view
     suspects = slots_in_question(view)
@@ -130,7 +170,7 @@ async def _diagnose(cluster: Cluster, printer: Printer, *, search_multiple_owner
     if missing_targets(view):
         (shards,) = await cluster.connection(view.nodes[0].id).call_many([("CLUSTER", "SHARDS")])
         successors = find_successors(view, counts, parse_shards(shards))
-    return plan_repairs(view, collect_facts(view, counts, successors))
+    return plan_repairs(view, collect_facts(view, counts, successors), discard_strays=discard_strays)
 
 
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
@@ -208,13 +248,19 @@ def explain(view: Topology, repair: Repair) -> list[str]:
         sentences.append(
             "only with --fix-with-unreachable-masters, as a node that does not answer may have keys of it:"
         )
-    if repair.move_from is not None:
+    if repair.move_from is not None and repair.owner in repair.stray_holders:
+        sentences.append(
+            f"move it from {names([repair.move_from])} to the stray keys on {names([repair.owner])}"
+        )
+    elif repair.move_from is not None:
         sentences.append(f"finish the move from {names([repair.move_from])} to {names([repair.owner])}")
     elif repair.claim:
         sentences.append(f"give it to {names([repair.owner])}")
     else:
         sentences.append(f"leave it with {names([repair.owner])}")
-    if repair.yielding:
+    if repair.discards:
+        sentences.append(f"delete what {names(repair.yielding)} has of it")
+    elif repair.yielding:
         sentences.append(f"bring together there what {names(repair.yielding)} has of it")
     if repair.close:
         sentences.append(f"close it on {names(repair.close)}")
@@ -247,6 +293,8 @@ async def _repair(
         (printer.warning if repairer.failures else printer.ok)(
             f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}."
         )
+    if repairer.keys_discarded:
+        printer.line(f"Deleted {count(repairer.keys_discarded, 'stray key')}.")
     return repairer.keys_moved, list(repairer.failures.values())
 
 
@@ -289,6 +337,7 @@ def _document(
                 "slot": repair.slot,
                 "problem": repair.problem,
                 "owner": repair.owner,
+                "stray_keys_on": list(repair.stray_holders),
                 "steps": explain(view, repair),
             }
             for repair in repairs

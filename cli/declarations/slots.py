@@ -147,9 +147,14 @@ class Fix(Command):
         )  # fmt: skip
         add_option(
             parser, "fix-with-unreachable-masters", "fix-with-unreachable-primaries", action="store_true",
-            help="give away the slots of primaries that do not answer; "
+            help="give away the slots of primaries that are down; "
             "their keys are lost when they come back",
         )  # fmt: skip
+        parser.add_argument(
+            "--erase-stray-keys",
+            action="store_true",
+            help="delete keys that a former owner of their slot has kept, instead of bringing them back",
+        )
         parser.add_argument("--dry-run", action="store_true", help="show the plan, change nothing")
         add_option(parser, "yes", action="store_true", help="do not ask")
         add_transfer_options(parser)
@@ -165,6 +170,7 @@ class Fix(Command):
             migrate_options(options),
             search_multiple_owners=options.search_multiple_owners,
             with_unreachable=options.fix_with_unreachable_masters,
+            discard_strays=options.erase_stray_keys,
             dry_run=options.dry_run,
             yes=options.yes,
         )

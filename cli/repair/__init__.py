@@ -2,6 +2,7 @@
 
 - plan.py: decides which node gets each broken slot, without I/O. Start here.
 - successors.py: finds the node that replaced a failed migration target.
+- stray_keys.py: lists or deletes the keys that a slot's former owner has kept.
 - slot_repair.py: executes the plan in an order that is safe to interrupt.
 
 This package may import `migration`, `topology` and `network`.

@@ -9,6 +9,9 @@ There are two kinds of repair:
   keys. In a tie, a node that already claims the slot wins. If that takes the slot from its only owner, it
   moves as in a reshard, because a direct claim would hide the keys that have not arrived yet.
 
+Keys outside a slot's only owner are *stray* if the owner is not migrating the slot. No client is sent to
+them, so they may be outdated. They may also be the only copies, so they are discarded only on request.
+
 No repair moves a whole database. So a home slot stays with its only owner, or else goes to the node that has
 the database.
 
@@ -51,6 +54,13 @@ class SlotFacts:
         return {*self.migrating, *self.importing}
 
     @property
+    def stray_holders(self) -> tuple[str, ...]:
+        """The nodes that have stray keys."""
+        if len(self.claimants) != 1 or self.claimants[0] in self.migrating:
+            return ()
+        return tuple(node for node in self.keys if node not in self.claimants)
+
+    @property
     def is_healthy(self) -> bool:
         return len(self.claimants) == 1 and not self.marked and set(self.keys) <= set(self.claimants)
 
@@ -66,6 +76,7 @@ class Repair:
     - `lost` is unreachable and may have the only copy of some keys.
     - `rivals` have keys of the slot's whole database too, and would lose them.
     - With `is_unused`, no primary claims the slot or has keys of it.
+    - `stray_holders` have stray keys. With `discards`, they delete these instead of sending them.
     """
 
     slot: int
@@ -78,6 +89,12 @@ class Repair:
     lost: str | None = None
     rivals: tuple[str, ...] = ()
     is_unused: bool = field(default=False, compare=False)
+    stray_holders: tuple[str, ...] = ()
+    discards: bool = False
+
+    @property
+    def needs_consent(self) -> bool:
+        return self.claim or self.discards
 
     @property
     def shape(self) -> tuple[object, ...]:
@@ -122,13 +139,34 @@ def slots_in_question(view: Topology) -> list[int]:
     return list(slots_of(bits_of(marked) | view.contested_bits | (ALL_SLOTS & ~view.claimed_bits)))
 
 
-def plan_repairs(view: Topology, facts: Iterable[SlotFacts]) -> list[Repair]:
+def plan_repairs(view: Topology, facts: Iterable[SlotFacts], *, discard_strays: bool = False) -> list[Repair]:
     """A repair for each slot that needs one, by slot."""
     wrong = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.line.config_epoch for node in view.primaries}
     ownerless = [each.slot for each in wrong if not (each.claimants or each.keys or each.database_holders)]
     spread = spread_slots(ownerless, {node.id: node.slot_count for node in _receivers(view)})
-    return [plan_repair(each, epochs, spread.get(each.slot)) for each in wrong]
+    repairs = []
+    for each in wrong:
+        if discard_strays and each.stray_holders:
+            repairs.append(_plan_discard(each))
+        else:
+            repairs.append(plan_repair(each, epochs, spread.get(each.slot)))
+    return repairs
+
+
+def _plan_discard(facts: SlotFacts) -> Repair:
+    """Leave the slot with its owner, and delete its stray keys."""
+    (owner,) = facts.claimants
+    holders = facts.stray_holders
+    return Repair(
+        facts.slot,
+        describe_problem(facts),
+        owner,
+        yielding=holders,
+        close=tuple(sorted(facts.marked.difference(holders))),
+        stray_holders=holders,
+        discards=True,
+    )
 
 
 def _receivers(view: Topology) -> list[LiveNode]:
@@ -175,6 +213,7 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         lost=facts.lost,
         rivals=tuple(node for node in keepers if node != owner and node in (facts.database_holders or ())),
         is_unused=not (candidates or keepers),
+        stray_holders=facts.stray_holders,
     )
 
 

@@ -38,6 +38,7 @@ from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.network.client import Command
 from shoal.cli.repair.lost_nodes import claim_unused
 from shoal.cli.repair.plan import Repair, find_uninformed
+from shoal.cli.repair.stray_keys import discard_strays
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.key_counts import count_keys
@@ -70,6 +71,7 @@ class Repairer:
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
         self.keys_moved = 0
+        self.keys_discarded = 0
 
     async def execute(self, repairs: Sequence[Repair]) -> None:
         """Run all repairs. A failed repair does not stop the others.
@@ -86,7 +88,8 @@ class Repairer:
             await self._wait_until_serving()
         await self._finish_moves([repair for repair in repairs if repair.move_from is not None])
         await self._assign([repair for repair in repairs if not repair.claim])
-        await self._gather(repairs)
+        await self._gather([repair for repair in repairs if not repair.discards])
+        await self._discard([repair for repair in repairs if repair.discards])
         await self._run_step(repairs, _close)
         self.slots_repaired = len(self._not_failed(wanted))
 
@@ -201,6 +204,13 @@ class Repairer:
                 await self._cluster.load()  # replace the interrupted connections
             self.failures |= dict.fromkeys(mover.remaining[target], failure) | mover.guard.refused
             self.keys_moved += mover.keys_moved
+
+    async def _discard(self, repairs: Sequence[Repair]) -> None:
+        for repair in self._not_failed(repairs):
+            try:
+                self.keys_discarded += await discard_strays(self._cluster, repair)
+            except CliError as failure:
+                self.failures[repair.slot] = failure
 
     async def _gather(self, repairs: Sequence[Repair]) -> None:
         """Move stray keys to their owners, from all nodes concurrently."""

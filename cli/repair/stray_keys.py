@@ -1,0 +1,55 @@
+"""List or delete the keys that a node has kept of a slot that another node serves (see plan.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import CliError
+from shoal.cli.migration.value_comparison import call_asking
+from shoal.cli.network.client import Client
+from shoal.cli.repair.plan import Repair
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, read_node
+
+_KEYS_NAMED = 5
+_NAME_BYTES = 100
+_BATCH_KEYS = 500
+
+
+async def name_strays(cluster: Cluster, repairs: Sequence[Repair]) -> str:
+    """List the first few stray keys for a message. The text is empty if there are none."""
+    names: list[str] = []
+    for repair in repairs:
+        for holder in repair.stray_holders:
+            keys = await _list_keys(cluster.connection(holder), repair.slot, _KEYS_NAMED + 1)
+            names += [text_of(key[:_NAME_BYTES]) or '""' for key in keys]
+            if len(names) > _KEYS_NAMED:
+                return f"{', '.join(names[:_KEYS_NAMED])} and more"
+    return ", ".join(names)
+
+
+async def discard_strays(cluster: Cluster, repair: Repair) -> int:
+    """Delete a slot's stray keys, and return their number. The holders must have it marked as importing."""
+    deleted = 0
+    for holder in map(cluster.connection, repair.stray_holders):
+        previous: list[bytes] = []
+        while keys := await _list_keys(holder, repair.slot, _BATCH_KEYS):
+            if keys == previous:
+                raise CliError(f"{holder.address} keeps listing deleted keys of slot {repair.slot}")
+            await _require_still_stray(cluster.connection(repair.owner), repair.slot)
+            for reply in await call_asking(holder, [("UNLINK", key) for key in keys]):
+                deleted += expect_integer(reply, f"deleting stray keys on {holder.address}")
+            previous = keys
+    return deleted
+
+
+async def _require_still_stray(owner: Client, slot: int) -> None:
+    """Raise CliError if a move has begun since the plan, so that the listed keys may be current ones."""
+    line = (await read_node(owner)).line
+    if not line.slot_bits >> slot & 1 or slot in dict(line.migrating):
+        raise CliError(f"somebody else is moving slot {slot} from {owner.address}; run this again")
+
+
+async def _list_keys(node: Client, slot: int, limit: int) -> list[bytes]:
+    reply = await node.call("CLUSTER", "GETKEYSINSLOT", slot, limit)
+    return [key for key in expect_list(reply, f"listing the keys of slot {slot}") if isinstance(key, bytes)]

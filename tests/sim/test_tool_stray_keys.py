@@ -1,0 +1,46 @@
+"""`shoal fix` after a slot was reassigned by force, and its former owner kept the keys."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from tests.sim.migration.move import KEY, Move
+from tests.sim.nodes.tool import run_tool
+
+DISCARD = "fix", "--erase-stray-keys"
+
+
+@pytest.fixture
+def reassigned() -> Move:
+    move = Move()
+    move.ask_all(move.target, [("CLUSTER", "BUMPEPOCH"), ("CLUSTER", "SETSLOT", 0, "NODE", move.target.id)])
+    move.run_until(lambda: 0 in move.source.view.importing, "the former owner learns of it")
+    return move
+
+
+def test_a_repair_names_the_keys_that_it_brings_back(reassigned):
+    assert "--erase-stray-keys" in run_tool(reassigned, "fix", "--dry-run")[1]["warnings"][-1]
+    status, report = run_tool(reassigned, "fix", "--yes")
+    (warning,) = report["warnings"]
+    assert status == 0 and "outdated" in warning and KEY in warning
+    assert reassigned.ask(reassigned.owner_of(0), "GET", KEY) == "value"
+
+
+def test_stray_keys_are_discarded_after_a_confirmation(reassigned, monkeypatch):
+    reassigned.ask(reassigned.target, "SET", f"{KEY}:new", "kept")
+    monkeypatch.setattr("sys.stdin", io.StringIO("no\nyes\n"))
+    assert run_tool(reassigned, *DISCARD)[0] == 1
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 1
+    assert run_tool(reassigned, *DISCARD)[0] == 0
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 0
+    assert reassigned.ask(reassigned.target, "MGET", KEY, f"{KEY}:new") == [None, "kept"]
+
+
+def test_the_keys_of_an_interrupted_move_are_not_stray():
+    move = Move()
+    move.send_keys(KEY)
+    status, report = run_tool(move, *DISCARD, "--yes")
+    assert (status, report["warnings"]) == (0, [])
+    assert move.ask(move.target, "GET", KEY) == "value"
