@@ -31,7 +31,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.layout import joining, returning, upkeep
+from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
@@ -41,7 +41,7 @@ from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import reconfiguration
 
 BUS_PORT_OFFSET = 10000
 _OK = AnswerAdmin()
@@ -72,7 +72,7 @@ def _execute(context: Context, request: AdminRequest) -> str:
         case Forget(node_id):
             _forget(context, node_id)
         case Leave(is_leaving):
-            upkeep.set_leaving(context, is_leaving=is_leaving)
+            controller.set_leaving(context, is_leaving=is_leaving)
         case AddSlots(slots):
             _add_slots(context, slots)
         case DelSlots(slots):
@@ -164,9 +164,9 @@ def _reset(context: Context, *, hard: bool) -> None:
     view.unassign(ALL_SLOTS)
     for node in view.others():
         links.forget(context, node)
-    agreement.reset(context)
+    reconfiguration.reset(context)
     newcomer.reset(context)
-    joining.reset(context, hard=hard)
+    join.reset(context, hard=hard)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = view.awaiting_failover = view.spares_replicas = False
@@ -263,7 +263,7 @@ def _failover(context: Context, mode: FailoverMode) -> None:
     if mode is FailoverMode.NORMAL and not is_reachable:
         raise AdminError("Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if mode is FailoverMode.TAKEOVER:
-        if returning.is_forgotten(context):  # with slots, it would stay out for ever
+        if rejoin.is_forgotten(context):  # with slots, it would stay out for ever
             raise AdminError("The cluster has forgotten me, please wait for cluster-blacklist-ttl")
         context.log(Level.WARNING, "Taking over the master (user request).")
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")

@@ -68,7 +68,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import calls, joining, returning, rollouts, specs, upkeep
+from shoal.cluster.layout import controller, discovery, join, readiness, rejoin, specs
 from shoal.cluster.membership import gossip, hostnames, links, newcomer
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
@@ -76,12 +76,12 @@ from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, o
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.history import History
+from shoal.cluster.state.layout_status import LayoutPlan
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
 from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.upkeep import LayoutPlan
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.ticks import Ticker
 from shoal.cluster.voters import keepers
@@ -165,16 +165,16 @@ class ClusterMachine:
     @property
     def rollout_obstacle(self) -> str:
         """Why no other node should be stopped yet, as far as this one answers for that."""
-        return rollouts.why_wait(self._context)
+        return readiness.why_wait(self._context)
 
     @property
     def is_forgotten(self) -> bool:
-        return returning.is_forgotten(self._context)
+        return rejoin.is_forgotten(self._context)
 
     @property
     def stays_aside(self) -> bool:
         """Whether this node neither founds nor joins a cluster by itself."""
-        return bool(calls.why_aside(self._context))
+        return bool(discovery.why_aside(self._context))
 
     @property
     def plan(self) -> LayoutPlan:
@@ -188,7 +188,7 @@ class ClusterMachine:
     def names_to_resolve(self, now_ms: int) -> set[str]:
         """The names that the driver should look up now."""
         names = hostnames.to_resolve(self.view, now_ms) if self.settings.resolve_hostnames else set()
-        return names | {seed.host for seed in self.settings.seeds if joining.is_seeking(self._context)}
+        return names | {seed.host for seed in self.settings.seeds if join.is_seeking(self._context)}
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""
@@ -289,12 +289,12 @@ class ClusterMachine:
                 specs.on_connected(context, link)
                 gossip.on_connected(context, link)
             case LinkClosed():
-                calls.on_closed(context, event)
+                discovery.on_closed(context, event)
                 if (peer := links.on_closed(context, event)) is not None:
                     fast_failover.suspect_if_exited(context, peer)
             case HostnameResolved():
                 hostnames.on_resolved(context, event)
-                calls.on_resolved(context, event)
+                discovery.on_resolved(context, event)
             case LoginTried():
                 newcomer.on_login_tried(context, event)
             case DataLoaded(slots):
@@ -326,7 +326,7 @@ class ClusterMachine:
             case LayoutRewritten(layout):
                 specs.on_rewritten(context, layout)
             case ExportEnded():
-                upkeep.on_export_ended(context, event)
+                controller.on_export_ended(context, event)
             case MarkerCopied(marker):
                 terms.record_copied(context, marker)
             case _:

@@ -6,7 +6,7 @@ are left. Each tick sends those that would fall due before the next. Timeouts ha
 
 from __future__ import annotations
 
-from shoal.cluster.layout import joining, upkeep
+from shoal.cluster.layout import controller, join
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -23,7 +23,7 @@ def is_calm(context: Context) -> bool:
     view = context.view
     if has_own_work(context) or (view.size and not view.state_ok):
         return False
-    if context.seeking.calls or joining.is_seeking(context) or upkeep.has_work(context):
+    if context.seeking.calls or join.is_seeking(context) or controller.has_work(context):
         return False
     for node in view.nodes.values():
         if node.orphaned_since_ms or not (node.is_myself or _is_well(node, context.now_ms)):

@@ -20,12 +20,12 @@ from shoal.cluster.failover import (
     replica_migration,
     resignation,
 )
-from shoal.cluster.layout import joining, rollouts, specs, upkeep
+from shoal.cluster.layout import controller, join, readiness, specs
 from shoal.cluster.membership import gossip, links, newcomer, pong_times, vacancies
 from shoal.cluster.sentinel import reports
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
-from shoal.cluster.voters import agreement, compaction, keepers
+from shoal.cluster.voters import compaction, keepers, reconfiguration
 
 CRON_MS = 100
 SWEEP_MS_PER_NODE = 10
@@ -106,18 +106,18 @@ class Ticker:
         if context.terms is not None:
             terms.update_nodes(context, context.terms)
         terms.drop_stale_members(context)
-        agreement.advance(context)
+        reconfiguration.advance(context)
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
             newcomer.advance(context)
         if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
-            joining.advance(context)
+            join.advance(context)
         specs.advance(context)
         keepers.follow_voters(context)
         compaction.advance(context)
         keepers.spread(context)
-        upkeep.advance(context)
-        rollouts.advance(context)
+        controller.advance(context)
+        readiness.advance(context)
         failure_detection.expire_reports(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)

@@ -23,7 +23,7 @@ from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
 from shoal.cluster.state.context import Context, Election, Promotion
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import reconfiguration
 
 MAXIMUM_BASE_DELAY_MS = 500
 BASE_DELAY_DIVISOR = 30
@@ -304,7 +304,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
-    agreement.introduce_candidate(context)
+    reconfiguration.introduce_candidate(context)
     if primary.fail and not (is_forced and primary.has_resigned):  # its choice needs no rivals
         context.broadcast(Fail(context.header(), primary.id))
     election.needs_check = not is_forced and data_age.needs_check(context)

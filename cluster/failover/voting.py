@@ -17,7 +17,7 @@ from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import reconfiguration
 
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
@@ -32,7 +32,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     Why it matters: two winners of one epoch would have equal claims to the same slots. A replica that missed
     a migration would take back slots that have moved.
     The rule: a voter grants its vote only if
-    - the candidate's list of voters is not older than its own (see agreement.py);
+    - the candidate's list of voters is not older than its own (see reconfiguration.py);
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
     - it has not seen the candidate miss too much, if the candidate asks (see data_age.py);
@@ -86,7 +86,7 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:
     view, primary = context.view, sender.primary
-    if agreement.has_older_list(context, sender):
+    if reconfiguration.has_older_list(context, sender):
         return "its list of voters is outdated"
     if header.current_epoch < view.current_epoch:
         return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
-from shoal.cluster.layout import resizing
 from shoal.cluster.layout.inventory import Inventory
+from shoal.cluster.layout.planning import resharding
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind, Note
 
@@ -14,9 +14,9 @@ def advance(context: Context) -> None:
     state, seen = context.upkeep, context.upkeep.planned_for
     if not isinstance(seen, Inventory):
         return
-    if not resizing.shards_to_drain(seen):
+    if not resharding.shards_to_drain(seen):
         state.warning = ""
-    elif not state.warning and (full := resizing.shards_that_would_evict(seen)):
+    elif not state.warning and (full := resharding.shards_that_would_evict(seen)):
         state.warning = f"the keys of a drained shard do not fit, so {full[0].primary.id} evicts keys"
         context.log(
             Level.WARNING, f"{state.warning.capitalize()}. Raise maxmemory, or set the former layout."

@@ -10,8 +10,8 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
+from shoal.cluster.state.layout_status import IS_BUSY, Status
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import IS_BUSY, Status
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
 from shoal.cluster.voters.selection import FEWEST_VOTERS

@@ -19,16 +19,17 @@ from hashlib import sha256
 from itertools import islice
 
 from shoal.cluster.effects import Level
-from shoal.cluster.layout import calls, inventory, staffing
+from shoal.cluster.layout import discovery, inventory
+from shoal.cluster.layout.planning import placement
 from shoal.cluster.membership import gossip
 from shoal.cluster.settings import Seed
 from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
+from shoal.cluster.state.layout_status import Action, Status, Step
 from shoal.cluster.state.seeking import Standing
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import Action, Status, Step
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
 
@@ -67,7 +68,7 @@ def has_joined_in_vain(context: Context, spec: Spec) -> bool:
     """Whether the last member went before it could admit this node, which now holds up a founding."""
     if not context.settings.allows_data_loss or context.settings.layout_paused:
         return False
-    standings = {peer.hello.standing for peer in calls.peers(context).values()}
+    standings = {peer.hello.standing for peer in discovery.peers(context).values()}
     is_enough = len(_behind_seeds(context, ())) >= spec.layout.nodes
     return is_enough and standings <= {Standing.EMPTY, Standing.JOINING}
 
@@ -75,9 +76,9 @@ def has_joined_in_vain(context: Context, spec: Spec) -> bool:
 def _behind_seeds(context: Context, working: Collection[Node]) -> set[str]:
     """The ids of the nodes that the seeds lead to. Empty unless all of them answer."""
     answers = {Seed(node.ip, node.bus_port): node.id for node in working}
-    answers |= {address: peer.seat.id for address, peer in calls.peers(context).items()}
-    addresses = calls.addresses(context)
-    if calls.unresolved(context) or addresses - answers.keys():
+    answers |= {address: peer.seat.id for address, peer in discovery.peers(context).items()}
+    addresses = discovery.addresses(context)
+    if discovery.unresolved(context) or addresses - answers.keys():
         return set()
     return {answers[address] for address in addresses}
 
@@ -120,7 +121,7 @@ def _place(context: Context, seen: inventory.Inventory, free: int) -> Step | Non
             spare = min(spares, key=lambda node: (not node.stays, zones.count(node.status.zone)))
             share = islice(slots_of(free), max(free.bit_count() // missing, 1))
             return Step(Action.CLAIM, spare.id, slots=bits_of(share))
-        if extras := staffing.extras(seen):
+        if extras := placement.extras(seen):
             return Step(Action.RELEASE, extras[0].id)
     smallest = min(seen.shards, key=lambda shard: shard.slots.bit_count(), default=None)
     return Step(Action.CLAIM, smallest.primary.id, slots=free) if smallest else None

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
-from shoal.cluster.layout import calls
+from shoal.cluster.layout import discovery
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
 from shoal.cluster.settings import Layout
@@ -28,7 +28,7 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 
 def start(context: Context) -> None:
     view, layout = context.view, context.settings.layout
-    if layout is not None and (calls.is_alone(view) or layout in view.started_with):
+    if layout is not None and (discovery.is_alone(view) or layout in view.started_with):
         _remember(context, (layout,))
     else:
         context.seeking.new_directive = layout
@@ -41,7 +41,7 @@ def on_rewritten(context: Context, layout: Layout) -> None:
 
 def on_set(context: Context, layout: Layout) -> None:
     """CONFIG SET. It overrides a new directive that still waits for a majority."""
-    if not calls.is_alone(context.view):
+    if not discovery.is_alone(context.view):
         _put_in_force(context, layout)
 
 

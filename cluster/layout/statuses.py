@@ -13,7 +13,7 @@ from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.upkeep import MODULE_ID, Status
+from shoal.cluster.state.layout_status import MODULE_ID, Status
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 

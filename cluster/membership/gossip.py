@@ -49,7 +49,7 @@ def on_connected(context: Context, link_id: int) -> None:
     if link is None:
         return
     link.connected = True
-    if link.node is not None:  # otherwise it is for invitations or calls (see vacancies.py and calls.py)
+    if link.node is not None:  # otherwise it is for invitations or calls (see vacancies.py and discovery.py)
         link.node.was_connected = True
         send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
 
@@ -139,7 +139,7 @@ def repeat_meet(context: Context) -> None:
     be part of the handshake.
     Why it ends: a MEET makes the node connect to us. One proof is enough, so a node that later forgets us on
     purpose gets no further MEET. With a layout there is none at all, because it could bring back a node that
-    has left. There, an unknown node asks to be added (see layout/returning.py).
+    has left. There, an unknown node asks to be added (see layout/rejoin.py).
 
     Source: Valkey 8.0, "reliable meet".
     """

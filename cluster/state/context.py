@@ -31,12 +31,12 @@ from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
+from shoal.cluster.state.layout_status import Upkeep
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
 from shoal.cluster.state.seeking import Seeking
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Ballot
 from shoal.support.lazy_dataclasses import dataclass
@@ -140,7 +140,7 @@ class Silence:
 
 @dataclass(slots=True)
 class ListChange:
-    """This process's part in changing the voters, or the keepers (see agreement.py)."""
+    """This process's part in changing the voters, or the keepers (see reconfiguration.py)."""
 
     own_ballot: Ballot | None = None
     next_ballot_ms: int = 0
@@ -234,7 +234,7 @@ class Context:
 
     @property
     def takes_part_in_voting(self) -> bool:
-        """Whether this node tells others who votes without being asked (see agreement.py)."""
+        """Whether this node tells others who votes without being asked (see reconfiguration.py)."""
         return self.settings.replicas_vote or self.settings.witness or not self.view.voters.is_primaries
 
     @property

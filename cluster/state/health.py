@@ -42,7 +42,7 @@ class Service:
     announced_offset: int = 0
     """The greatest offset that our primary has announced since our link to it last came up."""
     is_new: bool = False
-    """Whether this node has yet to be ready in its cluster (see rollouts.py)."""
+    """Whether this node has yet to be ready in its cluster (see readiness.py)."""
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""What nodes tell each other through their seeds, and what they remember of it. See layout/calls.py."""
+"""What nodes tell each other through their seeds, and what they remember of it. See layout/discovery.py."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.founding_plans import Plan, Promises, Seat, parse_plan, parse_port, parse_promises
+from shoal.cluster.state.bootstrap_plans import Plan, Promises, Seat, parse_plan, parse_port, parse_promises
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.spec import Spec, format_layout, parse_layout, parse_spec
 from shoal.support.lazy_dataclasses import dataclass

@@ -10,7 +10,7 @@ from shoal.cluster.state.markers import Term, parse_id, parse_number, parse_term
 MODULE_ID = int.from_bytes(b"ShoalCha")
 """Notices travel as MODULE messages, which other servers ignore."""
 UNKNOWN, RETURNING = 2, 3
-"""The kinds of notice besides a question and a report (see layout/returning.py)."""
+"""The kinds of notice besides a question and a report (see layout/rejoin.py)."""
 
 
 class Spec(NamedTuple):
@@ -23,7 +23,7 @@ class Spec(NamedTuple):
     former_shards: tuple[str, ...] | None = None
     """While the number of shards has yet to follow the layout: the ids of those from before the change.
 
-    A shard leaves this list when its drain begins (see layout/resizing.py).
+    A shard leaves this list when its drain begins (see layout/planning/resharding.py).
     """
 
     @property

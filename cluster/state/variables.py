@@ -12,7 +12,7 @@ from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.founding_plans import NO_PROMISES, Promises, parse_promises
+from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Promises, parse_promises
 from shoal.cluster.state.markers import (
     NO_TERM,
     SavedPosition,
@@ -86,7 +86,7 @@ class Variables:
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     voters: VoterList = variable("voters", FIRST_LIST, parse_voter_list, written_with="ballot")
     ballot: Ballot = variable("votersBallot", NO_TERM, parse_term)
-    """The greatest known ballot for a change of `voters` (see agreement.py)."""
+    """The greatest known ballot for a change of `voters` (see reconfiguration.py)."""
     promised_term: Term = variable("durableTerm", NO_TERM, parse_term)
     """In durable mode, this node confirms no write of an earlier term (see terms.py)."""
     saved_position: SavedPosition | None = None

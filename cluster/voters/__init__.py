@@ -1,1 +1,1 @@
-"""Who votes (agreement.py, then selection.py), and the record that they keep (keepers.py, compaction.py)."""
+"""Who votes (reconfiguration.py, then selection.py), and the record that they keep (keepers.py, compaction.py)."""

@@ -5,7 +5,7 @@ unknown to it. The primaries cannot speak for them, because they change without 
 Why it matters: the node would take over its old shard or claim its old slots, and so discard newer writes.
 The rule: a node first adds what it is about to do to the record. That is *agreed* once a majority of the
 keepers has saved it. Their replies carry their own copies. So of two nodes with an agreement, at least one
-knows of the other, and can give way. The keepers are the voters by id, and change as in agreement.py.
+knows of the other, and can give way. The keepers are the voters by id, and change as in reconfiguration.py.
 Why it ends: a keeper refuses nothing, so an agreement takes one round trip.
 
 docs/internals/record.md has the whole argument.
@@ -27,7 +27,7 @@ from shoal.cluster.state.health import Health
 from shoal.cluster.state.record import MODULE_ID, Move, Record, parse_record
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Group, VoterList
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import reconfiguration
 
 NOBODY: Group = frozenset()
 DIGEST_PREFIX = "#"
@@ -113,7 +113,7 @@ def add(context: Context, news: Record, *, fsync: bool = True) -> None:
     view.record = new
     context.persist(fsync=fsync)
     if new.ballot != old.ballot:
-        agreement.give_way(context, context.keeper_change)
+        reconfiguration.give_way(context, context.keeper_change)
     if new.keepers.groups != old.keepers.groups and len(new.keepers.groups) == 1:
         names = ", ".join(sorted(new.keepers.ids)) or "nobody, until all nodes run Shoal 0.4 or later"
         context.log(Level.NOTICE, f"The cluster record is now kept by {names}.")
@@ -204,7 +204,7 @@ def follow_voters(context: Context) -> None:
     if has_ended or (ballot.node in view.nodes and view.nodes[ballot.node].fail):
         change.next_ballot_ms = 0  # there is no rival to wait for, and the next failover may be near
     wanted, is_confirmed = _wanted(view), partial(_is_confirmed, context)
-    while step := agreement.next_step(
+    while step := reconfiguration.next_step(
         context, change, view.record.ballot, view.record.keepers, wanted, is_confirmed
     ):
         add(context, Record(ballot=step[0], keepers=step[1]))

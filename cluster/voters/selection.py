@@ -1,4 +1,4 @@
-"""Which nodes should vote, and which primary sees to it. No choice here can be unsafe (see agreement.py)."""
+"""Which nodes should vote, and which primary sees to it. No choice here can be unsafe (see reconfiguration.py)."""
 
 from __future__ import annotations
 

@@ -191,7 +191,7 @@ def member_steps(world: World, me: int, node: Node) -> Steps:
 
 
 def removal_steps(world: World, me: int, node: Node) -> Steps:
-    """As in dismissal.py. A node without data may also be forgotten, and is then gone for good."""
+    """As in detach.py. A node without data may also be forgotten, and is then gone for good."""
     leaders = (each for each in world.nodes if each.recorded and each is not node)
     left_in = {each.promised for each in leaders if me not in each.data.ids | each.recorded.members}
     has_left = node.promised in left_in and me not in node.data.ids

@@ -27,7 +27,7 @@ from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.markers import Keeping
 from shoal.cluster.state.unsaved import Unsaved
 from shoal.cluster.state.view import ClusterView
-from shoal.cluster.voters import agreement, selection
+from shoal.cluster.voters import reconfiguration, selection
 from shoal.node.replication.history import History
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.disk.boot_note import BootNote
@@ -442,24 +442,24 @@ def serve_in_a_minority_of_all_nodes(patch: MonkeyPatch) -> None:
 
 @small_cluster_bug("need not overlap")
 def change_voters_in_one_step(patch: MonkeyPatch) -> None:
-    patch.setattr(agreement, "_next_groups", lambda voters, wanted: (wanted,))
+    patch.setattr(reconfiguration, "_next_groups", lambda voters, wanted: (wanted,))
 
 
 @small_cluster_bug("need not overlap", fault="isolation", operation="change_spare")
 def change_voters_without_a_majority(patch: MonkeyPatch) -> None:
-    patch.setattr(agreement, "_is_enough", lambda context, supporters: True)
+    patch.setattr(reconfiguration, "_is_enough", lambda context, supporters: True)
 
 
 @small_cluster_bug("reported the voters", fault="power_failure")
 def report_voters_before_they_are_saved(patch: MonkeyPatch) -> None:
-    genuine = agreement._adopt
+    genuine = reconfiguration._adopt
 
     def adopt(context, voters):
         barrier = context._barrier_at
         genuine(context, voters)
         context._barrier_at, context._save_needed = barrier, True
 
-    patch.setattr(agreement, "_adopt", adopt)
+    patch.setattr(reconfiguration, "_adopt", adopt)
 
 
 @small_cluster_bug("the voters remain", operation="grow")

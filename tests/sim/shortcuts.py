@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster import ticks
-from shoal.cluster.layout import resizing
+from shoal.cluster.layout.planning import resharding
 from shoal.cluster.membership import gossip
 from shoal.node.runtime import node as runtime
 from shoal.node.server.cluster.migration import completion
@@ -21,7 +21,7 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
         (primary_link, "MAX_RETRY_MS", max(tick_ms, primary_link.MAX_RETRY_MS)),
         (completion, "ASK_EVERY_MS", max(tick_ms, completion.ASK_EVERY_MS)),
         # A change of the layout takes a few migrations, not dozens.
-        (resizing, "BATCH_SLOTS", 4096),
+        (resharding, "BATCH_SLOTS", 4096),
         # These statistics are half the cost of a tick.
         (Traffic, "tick", lambda traffic: None),
     ]

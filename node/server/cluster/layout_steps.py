@@ -1,4 +1,4 @@
-"""The steps for the layout that need more than the cluster's state machine (see cluster/layout/upkeep.py)."""
+"""Applies the layout steps that need more than the state machine (see cluster/layout/controller.py)."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.founding_plans import Plan, Promises, Seat
+from shoal.cluster.state.bootstrap_plans import Plan, Promises, Seat
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.seeking import Hello, Standing
 from shoal.cluster.state.spec import Notice, Spec

@@ -10,7 +10,7 @@ import pytest
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthAck, FailoverAuthRequest, Module
 from shoal.cluster.failover import election
-from shoal.cluster.voters import agreement
+from shoal.cluster.voters import reconfiguration
 from tests.cluster.failover.test_voters import join, serves, small_cluster
 from tests.cluster.world import ClusterWorld, Host
 
@@ -79,7 +79,7 @@ def revive_an_old_list_under_a_new_ballot(world: ClusterWorld) -> bool:
     return all(host.view.is_majority(host.view.reachable_voters) for host in primaries)
 
 
-def _support_any_ballot(context, holding, genuine=agreement._supporters):
+def _support_any_ballot(context, holding, genuine=reconfiguration._supporters):
     return genuine(context, holding) if holding else context.view.voter_ids
 
 
@@ -88,11 +88,11 @@ def _support_any_ballot(context, holding, genuine=agreement._supporters):
     [
         (
             elect_a_replica_by_an_outdated_list,
-            (agreement, "has_older_list", lambda context, candidate: False),
+            (reconfiguration, "has_older_list", lambda context, candidate: False),
         ),
-        (win_with_votes_from_another_list, (agreement, "_drop_votes", lambda context: None)),
+        (win_with_votes_from_another_list, (reconfiguration, "_drop_votes", lambda context: None)),
         (win_against_the_own_vote, (election, "_reason_bound", lambda context: None)),
-        (revive_an_old_list_under_a_new_ballot, (agreement, "_supporters", _support_any_ballot)),
+        (revive_an_old_list_under_a_new_ballot, (reconfiguration, "_supporters", _support_any_ballot)),
     ],
 )
 def test_only_the_planted_bug_does_the_harm(monkeypatch, scenario, bug):

@@ -12,7 +12,7 @@ from itertools import count
 from typing import Any
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.upkeep import LayoutPlan
+from shoal.cluster.state.layout_status import LayoutPlan
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node

@@ -7,10 +7,10 @@ from itertools import count
 from pytest import MonkeyPatch
 
 from shoal.cluster.durable import terms
-from shoal.cluster.layout import calls, dismissal, founding
+from shoal.cluster.layout import bootstrap, detach, discovery
 from shoal.cluster.layout.inventory import Group
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.founding_plans import NO_PROMISES
+from shoal.cluster.state.bootstrap_plans import NO_PROMISES
 from shoal.cluster.state.saved import SavedConfig
 from tests.sim.bugs import bug
 from tests.sim.layout_runs.trial import Trial
@@ -20,13 +20,13 @@ from tests.sim.layout_runs.trial import Trial
     "two clusters", trial=lambda seed: next(each for each in map(Trial, count(20 * seed)) if each.scales_out)
 )
 def found_by_a_majority(patch: MonkeyPatch) -> None:
-    silent = founding._silent
+    silent = bootstrap._silent
 
     def unless_most_answer(context, expected):
-        has_majority = 2 * len(calls.peers(context)) > len(expected)
+        has_majority = 2 * len(discovery.peers(context)) > len(expected)
         return iter(()) if has_majority else silent(context, expected)
 
-    patch.setattr(founding, "_silent", unless_most_answer)
+    patch.setattr(bootstrap, "_silent", unless_most_answer)
 
 
 def forget_promises_at_restart(patch: MonkeyPatch) -> None:
@@ -35,7 +35,7 @@ def forget_promises_at_restart(patch: MonkeyPatch) -> None:
 
 
 def ignore_earlier_plans(patch: MonkeyPatch) -> None:
-    patch.setattr(founding, "_open_plans", lambda candidates: [])
+    patch.setattr(bootstrap, "_open_plans", lambda candidates: [])
 
 
 @bug(
@@ -51,7 +51,7 @@ def forget_before_the_sync(patch: MonkeyPatch) -> None:
 
 @bug("too few copies", feature="layout durable", story="slow_replica", cluster_layout=Layout(1, 2))
 def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
-    patch.setattr(dismissal, "has_left", lambda *arguments: True)
+    patch.setattr(detach, "has_left", lambda *arguments: True)
 
 
 @bug("too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1))

@@ -9,8 +9,8 @@ import pytest
 from shoal.cluster.settings import Layout
 from tests.sim.durable.test_durable import cut_replication, send
 from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.test_controller import LONG_MS, replica_of
 from tests.sim.layout_runs.test_record import DURABLE, KEY, final_value, kill, spares
-from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of
 from tests.sim.nodes.tool import run_tool
 
 MODES = {"durable": {"appendonly": True, **DURABLE}, "aof": {"appendonly": True}, "snapshots": {}}

@@ -11,7 +11,7 @@ from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.state.spec import Notice
 from shoal.cluster.voters import keepers
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_upkeep import LONG_MS, obstacle, replica_of, three_shards
+from tests.sim.layout_runs.test_controller import LONG_MS, obstacle, replica_of, three_shards
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
 from tests.sim.nodes.node import PORT
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 
-from shoal.cluster.layout import calls
+from shoal.cluster.layout import discovery
 from shoal.cluster.settings import Layout
 from tests.sim.checkers import Violation
 from tests.sim.layout_runs.fleet import Fleet
@@ -150,7 +150,7 @@ class Trial:
         state = view.promises, view.spec
         if self._seen.setdefault(node, state) != state:
             self._seen[node], self._has_progressed = state, node
-        if view.spec is not None and not calls.is_alone(view):
+        if view.spec is not None and not discovery.is_alone(view):
             self._clusters[node] = view.spec.cluster_id
             if len(set(self._clusters.values())) > 1:
                 self.fleet.violation = f"two clusters: {self._clusters}"

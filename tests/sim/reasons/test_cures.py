@@ -24,8 +24,8 @@ from tests.sim.failover.test_resignation import (
 )
 from tests.sim.layout_runs import test_old_volumes as old_volumes
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_returning import without_successor
-from tests.sim.layout_runs.test_upkeep import three_shards
+from tests.sim.layout_runs.test_controller import three_shards
+from tests.sim.layout_runs.test_rejoin import without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.reasons.asking import why

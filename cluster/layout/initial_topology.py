@@ -11,8 +11,8 @@ from shoal.cluster.plans import even_ranges
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Plan, Seat
 from shoal.cluster.state.context import Announcement, Context
-from shoal.cluster.state.founding_plans import NO_PROMISES, Plan, Seat
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.record import Record
 from shoal.cluster.state.seeking import Peer

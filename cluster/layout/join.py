@@ -6,7 +6,7 @@ Why it matters: a node that meets two clusters merges them, and one of them lose
 The rule:
 - An empty node saves the spec of the first member that it sees. From then on it wants only that cluster.
 - A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
-  member's first notice arrives. Gossip does the rest. For a forgotten node, see returning.py.
+  member's first notice arrives. Gossip does the rest. For a forgotten node, see rejoin.py.
 - While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
   Its calls also tell empty nodes that a cluster exists.
 - A member closes a link on which a stranger shows another cluster's id. So even CLUSTER MEET merges nothing.
@@ -18,15 +18,15 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age
-from shoal.cluster.layout import calls, founding, recovery, returning, seating, specs
+from shoal.cluster.layout import bootstrap, discovery, initial_topology, recovery, rejoin, specs
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
+from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Seat
 from shoal.cluster.state.context import Context, ListChange
-from shoal.cluster.state.founding_plans import NO_PROMISES, Seat
+from shoal.cluster.state.layout_status import Upkeep
 from shoal.cluster.state.record import NO_RECORD
 from shoal.cluster.state.seeking import Hello, Peer, Standing
 from shoal.cluster.state.spec import UNKNOWN, Notice, Spec
-from shoal.cluster.state.upkeep import Upkeep
 from shoal.cluster.state.view import ClusterView, Link
 
 LOG_AFTER_MS = 1000
@@ -38,16 +38,16 @@ def is_seeking(context: Context) -> bool:
     """Whether this node needs its seeds now."""
     if not context.settings.seeds:
         return False
-    if calls.is_alone(context.view):
-        return not calls.why_aside(context)
+    if discovery.is_alone(context.view):
+        return not discovery.why_aside(context)
     return not all(node.is_working for node in context.view.others()) or recovery.is_wanted(context)
 
 
 def advance(context: Context) -> None:
     """Runs in each sweep."""
-    view, state, standing = context.view, context.seeking, calls.standing(context)
+    view, state, standing = context.view, context.seeking, discovery.standing(context)
     if standing is Standing.EMPTY:
-        wanted = founding.advance(context)
+        wanted = bootstrap.advance(context)
     else:
         state.proposal, state.obstacle = None, _obstacle(context, standing)
         wanted = _unknown_addresses(context) if is_seeking(context) else set()
@@ -55,7 +55,7 @@ def advance(context: Context) -> None:
         context.log(Level.WARNING, f"cluster-allow-data-loss: cluster {view.spec.cluster_id} is gone.")
         view.spec = None
         context.persist(fsync=True)
-    calls.keep_calling(context, wanted)
+    discovery.keep_calling(context, wanted)
     state.next_log_ms = state.next_log_ms or context.now_ms + LOG_AFTER_MS
     if state.obstacle not in ("", state.logged) and context.now_ms >= state.next_log_ms:
         state.logged, state.next_log_ms = state.obstacle, context.now_ms + LOG_EVERY_MS
@@ -68,14 +68,14 @@ def advance(context: Context) -> None:
 def _obstacle(context: Context, standing: Standing) -> str:
     if standing is Standing.JOINING and context.view.spec is not None:
         return f"it waits for a member of cluster {context.view.spec.cluster_id}"
-    return calls.why_aside(context) if context.settings.seeds and calls.is_alone(context.view) else ""
+    return discovery.why_aside(context) if context.settings.seeds and discovery.is_alone(context.view) else ""
 
 
 def _unknown_addresses(context: Context) -> set[Seed]:
     nodes = context.view.nodes.values()
     working = {Seed(node.ip, node.bus_port) for node in nodes if node.is_working}
     own = Seed(context.myself.ip, context.myself.bus_port)  # it may be from before a restart
-    return set(calls.addresses(context) - (working - {own}))
+    return set(discovery.addresses(context) - (working - {own}))
 
 
 def reset(context: Context, *, hard: bool) -> None:
@@ -97,29 +97,29 @@ def receive_hello(
         hello = Hello.decode(message.payload)
     except ValueError:
         return
-    if context.settings.seeds and (calls.is_alone(context.view) or not context.myself.ip):
+    if context.settings.seeds and (discovery.is_alone(context.view) or not context.myself.ip):
         links.learn_own_ip(context, event.local_ip)
-    peer = calls.locate(context, header, event.peer_ip, hello)
+    peer = discovery.locate(context, header, event.peer_ip, hello)
     if peer.seat.id != context.myself.id and peer.seat.ip:
-        calls.learn_own_names(context, hello)
+        discovery.learn_own_names(context, hello)
         _meet(context, peer, header)
-    if message.kind != calls.CALL:
-        calls.record_answer(context, link, peer)
+    if message.kind != discovery.CALL:
+        discovery.record_answer(context, link, peer)
         return
-    if calls.is_alone(context.view) and context.settings.seeds and peer.seat.ip:
-        calls.add_lead(context, peer.seat.address)
-    calls.answer(context, link)
+    if discovery.is_alone(context.view) and context.settings.seeds and peer.seat.ip:
+        discovery.add_lead(context, peer.seat.address)
+    discovery.answer(context, link)
 
 
 def _meet(context: Context, peer: Peer, header: Header) -> None:
-    view, (seat, hello), standing = context.view, peer, calls.standing(context)
+    view, (seat, hello), standing = context.view, peer, discovery.standing(context)
     if (known := view.nodes.get(seat.id)) is not None:
         if hostnames.is_out_of_contact(known, context.now_ms):
             links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
     elif standing is Standing.EMPTY:
         if hello.spec is None:
-            founding.receive(context, peer)
-        elif not founding.follow(context, hello.spec.cluster_id) and hello.standing is Standing.MEMBER:
+            bootstrap.receive(context, peer)
+        elif not bootstrap.follow(context, hello.spec.cluster_id) and hello.standing is Standing.MEMBER:
             view.spec, view.promises, context.seeking.proposal = hello.spec, NO_PROMISES, None
             context.persist(fsync=True)
             context.log(Level.NOTICE, f"Joining cluster {hello.spec.cluster_id} as a spare.")
@@ -127,7 +127,9 @@ def _meet(context: Context, peer: Peer, header: Header) -> None:
         if hello.standing is Standing.JOINING:
             _admit(context, seat)
         elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
-            seating.add_node(context, seat)  # all our peers may have left. Its gossip names the others.
+            initial_topology.add_node(
+                context, seat
+            )  # all our peers may have left. Its gossip names the others.
 
 
 def _is_ours(view: ClusterView, spec: Spec | None) -> bool:
@@ -140,7 +142,7 @@ def _admit(context: Context, seat: Seat) -> None:
     working = [node for node in view.others() if node.is_working]
     is_shunned = working and not any(node.inbound_link in view.links for node in working)
     if not (is_shunned or gossip.is_forgotten(context, seat.id)):
-        data_age.doubt_unknown_node(context, seating.add_node(context, seat))
+        data_age.doubt_unknown_node(context, initial_topology.add_node(context, seat))
         context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins the cluster.")
 
 
@@ -157,20 +159,20 @@ def receive_notice(
         return
     view = context.view
     if header.sender not in view.nodes:
-        standing, is_for_us = calls.standing(context), notice.receiver == context.myself.id
+        standing, is_for_us = discovery.standing(context), notice.receiver == context.myself.id
         if standing is Standing.EMPTY:
-            founding.follow(context, notice.spec.cluster_id)
+            bootstrap.follow(context, notice.spec.cluster_id)
         elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.spec):
-            seating.add_node(context, calls.seat_of(header, event.peer_ip))
+            initial_topology.add_node(context, discovery.seat_of(header, event.peer_ip))
         elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.spec):
-            if returning.may_return(context, header, message.kind):
-                _admit(context, calls.seat_of(header, event.peer_ip))
+            if rejoin.may_return(context, header, message.kind):
+                _admit(context, discovery.seat_of(header, event.peer_ip))
             elif message.kind != UNKNOWN:
-                returning.turn_away(context, header, link)
+                rejoin.turn_away(context, header, link)
         elif view.spec is not None and not _is_ours(view, notice.spec):
             links.hang_up(context, link.id)
     sender = view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN:
-            returning.on_turned_away(context, sender, notice.shard)
+            rejoin.on_turned_away(context, sender, notice.shard)
         specs.receive(context, sender, notice, message.kind, link)

@@ -42,7 +42,7 @@ class Status(NamedTuple):
     is_leaving: bool = False
     is_paused: bool = False
     keeps: str = ""
-    """On a primary with data: the ids of the replicas that it has not dismissed (see dismissal.py)."""
+    """On a primary with data: the ids of the replicas that it has not dismissed (see detach.py)."""
     data_bytes: int = 0
     evicts_above: int = 0
     """0 if it never evicts. A primary reports both sizes only while the layout changes."""
@@ -97,7 +97,7 @@ class Step(NamedTuple):
     other: str = ""
     slots: int = 0
     new_shard: str = ""
-    """The id of a shard that counts as new from this migration on (see layout/resizing.py)."""
+    """The id of a shard that counts as new from this migration on (see layout/planning/resharding.py)."""
 
     @property
     def removes(self) -> str:

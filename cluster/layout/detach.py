@@ -14,7 +14,7 @@ from __future__ import annotations
 from shoal.cluster.layout import statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.upkeep import Status
+from shoal.cluster.state.layout_status import Status
 
 
 def advance(context: Context, node_id: str) -> None:

@@ -2,7 +2,7 @@
 
 A seed is a name, and the name may lead to any number of nodes: late, only in part, or wrongly. So a node
 sends no MEET there. It opens a link that carries nothing but hellos, and each hello is answered with one. The
-rules in founding.py and joining.py choose the addresses, and act on the hellos.
+rules in bootstrap.py and join.py choose the addresses, and act on the hellos.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.events import HostnameResolved, LinkClosed
 from shoal.cluster.membership import links, newcomer
 from shoal.cluster.settings import Seed
+from shoal.cluster.state.bootstrap_plans import Seat
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.founding_plans import Seat
 from shoal.cluster.state.names import bus_address, is_loopback
 from shoal.cluster.state.seeking import Call, Hello, Peer, Standing
 from shoal.cluster.state.view import ClusterView, Link
@@ -26,7 +26,7 @@ REPEAT_MS = 500
 LEAD_MS = 5000
 """How long an address counts after a name has stopped giving it. Some name servers give a part each time."""
 DIALS_PER_TICK = 4
-"""Most nodes find one with a smaller id in their first few calls, and need no more (see founding.py)."""
+"""Most nodes find one with a smaller id in their first few calls, and need no more (see bootstrap.py)."""
 
 
 # This node's hello

@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from shoal.cluster.layout import staffing
 from shoal.cluster.layout.inventory import Group, Inventory, Member
-from shoal.cluster.state.upkeep import Action, Step
+from shoal.cluster.layout.planning import placement
+from shoal.cluster.state.layout_status import Action, Step
 from shoal.cluster.voters.selection import FEWEST_VOTERS
 
 Targets = dict[str, Group]
@@ -43,7 +43,7 @@ def replica_steps(inventory: Inventory) -> Iterator[Step]:
         return
     short = [shard for shard in inventory.shards if len(shard.seated) < size]
     full = [shard for shard in inventory.shards if len(shard.seated) >= size and _is_steady(shard)]
-    spares = staffing.spares(inventory)
+    spares = placement.spares(inventory)
     free_count = len(spares) + sum(max(len(shard.seated) - size, 0) for shard in inventory.shards)
     if short and not (free_count == len(short) == 1 and _can_wait(inventory, short[0])):
         return

@@ -1,4 +1,4 @@
-"""The plan of a founding, and a node's promises. The rules are in layout/founding.py."""
+"""The plan of a founding, and a node's promises. The rules are in layout/bootstrap.py."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_upkeep import LONG_MS, replica_of, three_shards
+from tests.sim.layout_runs.test_controller import LONG_MS, replica_of, three_shards
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
 

@@ -15,22 +15,22 @@ from __future__ import annotations
 
 from itertools import chain
 
-from shoal.cluster.layout import removal, resizing, spreading, staffing
 from shoal.cluster.layout.inventory import NO_OWNER, Inventory
+from shoal.cluster.layout.planning import decommission, placement, resharding, zone_spread
 from shoal.cluster.settings import IF_GONE
-from shoal.cluster.state.upkeep import LayoutPlan, Step
+from shoal.cluster.state.layout_status import LayoutPlan, Step
 
 
 def plan(inventory: Inventory) -> LayoutPlan:
-    draining = resizing.shards_to_drain(inventory)
+    draining = resharding.shards_to_drain(inventory)
     outcomes = list(
         chain(
             _lost_shards(inventory),
-            spreading.replica_steps(inventory),
-            staffing.steps(inventory, draining),
-            removal.steps(inventory, draining),
-            resizing.steps(inventory, draining, staffing.next_shard(inventory)),
-            spreading.primary_steps(inventory),
+            zone_spread.replica_steps(inventory),
+            placement.steps(inventory, draining),
+            decommission.steps(inventory, draining),
+            resharding.steps(inventory, draining, placement.next_shard(inventory)),
+            zone_spread.primary_steps(inventory),
         )
     )
     step = next((each for each in outcomes if isinstance(each, Step)), None)

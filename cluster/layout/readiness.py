@@ -13,19 +13,19 @@ So a failure never makes the nodes that serve unready.
 
 from __future__ import annotations
 
-from shoal.cluster.layout import calls, statuses
+from shoal.cluster.layout import discovery, statuses
 from shoal.cluster.layout.inventory import NO_OWNER
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.layout_status import Status
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import Status
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers, selection
 
 
 def advance(context: Context) -> None:
     """Runs in each sweep."""
-    if calls.is_alone(context.view) or context.upkeep.is_returning:
+    if discovery.is_alone(context.view) or context.upkeep.is_returning:
         context.service.is_new = True
     elif context.service.is_new and not why_wait(context):
         context.service.is_new = False
@@ -34,7 +34,7 @@ def advance(context: Context) -> None:
 def why_wait(context: Context) -> str:
     """Why no other node should be stopped yet, or an empty string."""
     view, me, spec = context.view, context.myself, context.view.spec
-    if me.owns_slots or calls.is_alone(view):
+    if me.owns_slots or discovery.is_alone(view):
         return ""
     if spec is None:
         return _counts_on(view.replaces)

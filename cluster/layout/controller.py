@@ -6,24 +6,24 @@ from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.layout import (
-    calls,
-    dismissal,
+    detach,
+    discovery,
     eviction_warning,
     inventory,
-    planner,
     recovery,
-    returning,
+    rejoin,
     specs,
     statuses,
 )
+from shoal.cluster.layout.planning import planner
 from shoal.cluster.membership import gossip
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.upkeep import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
 from shoal.cluster.voters import keepers
 
 SETTLE_MS = 200
@@ -38,10 +38,10 @@ REPORT_AFTER_MS = 2000
 def advance(context: Context) -> None:
     """Runs in each sweep."""
     view, state = context.view, context.upkeep
-    if view.spec is None or calls.is_alone(view) or view.awaiting_failover:
+    if view.spec is None or discovery.is_alone(view) or view.awaiting_failover:
         state.plan, state.planned_for = LayoutPlan(), None
         return
-    returning.advance(context)
+    rejoin.advance(context)
     own = statuses.own(context)._replace(consent=recovery.consent(context, view.spec))
     statuses.announce(context, own)
     if view.is_leaving and _is_dismissed(context):
@@ -54,9 +54,9 @@ def advance(context: Context) -> None:
         state.obstacle_due_ms = 0
         _report(context, f"the layout waits: {obstacle}")
     step = None if is_paused else step
-    dismissal.advance(context, step.removes if step else "")
+    detach.advance(context, step.removes if step else "")
     is_due = step and context.now_ms >= state.step_due_ms and _is_ours(context, step)
-    if step and is_due and (not step.removes or dismissal.has_left(context, step.removes, own)):
+    if step and is_due and (not step.removes or detach.has_left(context, step.removes, own)):
         _take(context, step)
 
 
@@ -71,7 +71,7 @@ def _is_dismissed(context: Context) -> bool:
     if not context.upkeep.is_returning or context.health is not Health.OK:
         return False
     return context.view.is_majority_where(
-        lambda node: node.is_myself or returning.has_forgotten_us(context, node)
+        lambda node: node.is_myself or rejoin.has_forgotten_us(context, node)
     )
 
 
@@ -89,11 +89,11 @@ def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
         return LayoutPlan(obstacle=missing)
     if seen is not None:
         return state.plan if is_same else planner.plan(seen)
-    if not returning.is_forgotten(context):
+    if not rejoin.is_forgotten(context):
         why = f"has no contact with a majority of the voters, or their slots keep changing. {IF_GONE}"
     elif context.myself.slot_count:
         why = "was forgotten, and stays out while it claims slots"
-    elif returning.has_lost_slots_open(context):
+    elif rejoin.has_lost_slots_open(context):
         cure = "send it FLUSHALL" if context.terms is None else "restart it with an empty folder"
         why = f"was forgotten, and stays out while it has keys. If they are outdated, {cure}"
     else:

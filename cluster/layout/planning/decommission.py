@@ -10,7 +10,7 @@ The rule:
 - In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone.
   So it stays until the cluster record has barred it. While nodes of Shoal 0.3 keep a cluster from having that
   record, its volume must seem gone instead: a new node is in its place.
-Forgetting deletes nothing, and a lost node may still come back (see returning.py).
+Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.cluster.layout.inventory import SILENT, Group, Inventory, Member
-from shoal.cluster.state.upkeep import Action, Step
+from shoal.cluster.state.layout_status import Action, Step
 
 
 def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from shoal.cluster.layout.inventory import Group, Inventory, Member
-from shoal.cluster.state.upkeep import Action, Step
+from shoal.cluster.state.layout_status import Action, Step
 
 
 def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:

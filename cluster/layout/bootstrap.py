@@ -24,10 +24,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from shoal.cluster.layout import calls, seating
+from shoal.cluster.layout import discovery, initial_topology
 from shoal.cluster.settings import Layout, Seed
+from shoal.cluster.state.bootstrap_plans import Plan, Promises
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.founding_plans import Plan, Promises
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.seeking import Peer, Standing
 
@@ -62,14 +62,14 @@ def _latest(promises: Promises) -> Plan | None:
 
 def _start(context: Context, plan: Plan) -> None:
     if any(seat.id == context.myself.id for seat in plan.starters):
-        seating.carry_out(context, plan)
+        initial_topology.carry_out(context, plan)
 
 
 def follow(context: Context, cluster_id: str) -> bool:
     """A cluster with this id exists. Take our seat in it, and return whether we had one."""
     for plan in context.view.promises.plans:
         if plan.cluster_id == cluster_id and context.myself.id in plan.ids:
-            seating.carry_out(context, plan)
+            initial_topology.carry_out(context, plan)
             return True
     return False
 
@@ -82,10 +82,12 @@ def advance(context: Context) -> set[Seed]:
 
     A node that leaves the founding to one with a smaller id calls only that one, and so stays a candidate.
     """
-    state, me, peers = context.seeking, context.myself, calls.peers(context)
-    own = Peer(calls.seat_of(context.header(), me.ip), calls.own_hello(context))
+    state, me, peers = context.seeking, context.myself, discovery.peers(context)
+    own = Peer(discovery.seat_of(context.header(), me.ip), discovery.own_hello(context))
     candidates = {peer.seat.id: peer for peer in (*peers.values(), own)}
-    expected = set(calls.addresses(context)).union(*(p.hello.addresses or () for p in candidates.values()))
+    expected = set(discovery.addresses(context)).union(
+        *(p.hello.addresses or () for p in candidates.values())
+    )
     leader = candidates[min(key for key, peer in candidates.items() if peer.hello.standing is Standing.EMPTY)]
     if leader is own:
         state.obstacle = next(_obstacles(context, candidates, expected), "")
@@ -111,7 +113,9 @@ def _lead(context: Context, candidates: Candidates, layout: Layout) -> None:
     elif plan is None and context.now_ms >= state.changed_ms + SETTLE_MS:
         ballot = Term(greatest.number + 1, context.myself.id)
         _promise(context, Promises(ballot, promises.plans))
-        state.proposal = Plan(ballot, context.random_id(), layout, seating.arrange(_able(candidates), layout))
+        state.proposal = Plan(
+            ballot, context.random_id(), layout, initial_topology.arrange(_able(candidates), layout)
+        )
     elif plan is not None and all(peer.hello.promises.ballot == plan.ballot for peer in candidates.values()):
         _promise(context, Promises(plan.ballot, (*promises.plans, plan)))
         state.changed_ms = context.now_ms
@@ -121,7 +125,7 @@ def _lead(context: Context, candidates: Candidates, layout: Layout) -> None:
 def _obstacles(context: Context, candidates: Candidates, expected: Collection[Seed]) -> Iterator[str]:
     """Why these nodes cannot found a cluster. Checked again with the hellos that carry the promises."""
     layout = context.settings.layout
-    for name in calls.unresolved(context):
+    for name in discovery.unresolved(context):
         yield f"the seed {name} does not resolve"
     for seat, hello in candidates.values():
         node = f"the node at {seat.ip} port {seat.port}"
@@ -134,7 +138,7 @@ def _obstacles(context: Context, candidates: Candidates, expected: Collection[Se
     yield from _silent(context, expected)
     if layout is not None and (count := len(_able(candidates))) < layout.nodes:
         yield f"cluster-layout {layout} needs {layout.nodes} nodes, and the seeds lead to {count}"
-    answering = calls.peers(context)
+    answering = discovery.peers(context)
     for plan in _open_plans(candidates):
         for seat in plan.starters:  # another id at its address shows that it has lost its files
             if seat.id not in candidates and seat.address not in answering:

@@ -16,7 +16,7 @@ from shoal.cluster.layout.inventory import Group, Inventory
 from shoal.cluster.plans import level, plan_moves
 from shoal.cluster.slot_sets import bits_of, slots_of
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.upkeep import Action, Step
+from shoal.cluster.state.layout_status import Action, Step
 
 BATCH_SLOTS = 512
 """The slots of one migration. Their writes are buffered while they move, and a failure repeats them all."""
