@@ -160,12 +160,12 @@ class ClusterMachine:
     @property
     def founding_obstacle(self) -> str:
         """Why this node with `cluster-seeds` is not in a cluster yet, if anything is in the way."""
-        return self._context.seeking.obstacle
+        return self._context.discovery.obstacle
 
     @property
     def rollout_obstacle(self) -> str:
         """Why no other node should be stopped yet, as far as this one answers for that."""
-        return readiness.why_wait(self._context)
+        return readiness.why_not_ready(self._context)
 
     @property
     def is_forgotten(self) -> bool:
@@ -174,21 +174,21 @@ class ClusterMachine:
     @property
     def stays_aside(self) -> bool:
         """Whether this node neither founds nor joins a cluster by itself."""
-        return bool(discovery.why_aside(self._context))
+        return bool(discovery.why_excluded(self._context))
 
     @property
     def plan(self) -> LayoutPlan:
         """What this node expects to happen next for the layout."""
-        return self._context.upkeep.plan
+        return self._context.controller.plan
 
     @property
     def layout_warning(self) -> str:
-        return self._context.upkeep.warning
+        return self._context.controller.warning
 
     def names_to_resolve(self, now_ms: int) -> set[str]:
         """The names that the driver should look up now."""
         names = hostnames.to_resolve(self.view, now_ms) if self.settings.resolve_hostnames else set()
-        return names | {seed.host for seed in self.settings.seeds if join.is_seeking(self._context)}
+        return names | {seed.host for seed in self.settings.seeds if join.needs_seeds(self._context)}
 
     def saved(self) -> SavedConfig:
         """The configuration to write for a `PersistConfig` effect."""

@@ -23,7 +23,7 @@ def is_calm(context: Context) -> bool:
     view = context.view
     if has_own_work(context) or (view.size and not view.state_ok):
         return False
-    if context.seeking.calls or join.is_seeking(context) or controller.has_work(context):
+    if context.discovery.calls or join.needs_seeds(context) or controller.has_work(context):
         return False
     for node in view.nodes.values():
         if node.orphaned_since_ms or not (node.is_myself or _is_well(node, context.now_ms)):

@@ -110,13 +110,13 @@ class Ticker:
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
             newcomer.advance(context)
-        if context.settings.seeds or context.seeking.calls or context.seeking.obstacle:
+        if context.settings.seeds or context.discovery.calls or context.discovery.obstacle:
             join.advance(context)
         specs.advance(context)
         keepers.follow_voters(context)
         compaction.advance(context)
         keepers.spread(context)
-        controller.advance(context)
+        controller.reconcile(context)
         readiness.advance(context)
         failure_detection.expire_reports(context)
         links.expire_handshakes(context)

@@ -6,7 +6,7 @@ Why it matters: the shard copies its primary's data, so a write that the primary
 The rule: a primary needs a term before it serves, and a replica needs one before it requests votes. To win a
 term, a node collects promises from a takeover quorum of nodes that are not ahead of it. A node that has
 promised a term confirms no write of an earlier one. With a layout, the term must also be agreed in the
-cluster record, which bars a node that is behind the shard's last change of members.
+cluster record, which fences a node that is behind the shard's last change of members.
 Why it ends: the node with the greatest position can always win once it reaches a quorum. If that node is a
 replica and its primary is alive but behind, it forces an election.
 
@@ -360,7 +360,7 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
         complete.add(me)
     is_enough = marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members)
     is_doubtful = (
-        _is_barred(context, state) or _may_be_replaced(context, state) or _must_yield(context, state)
+        _is_fenced(context, state) or _may_be_replaced(context, state) or _must_yield(context, state)
     )
     if is_enough and not is_doubtful:
         return True
@@ -394,7 +394,7 @@ def _must_yield(context: Context, state: TermState) -> bool:
     )
 
 
-def _is_barred(context: Context, state: TermState) -> bool:
+def _is_fenced(context: Context, state: TermState) -> bool:
     """Whether the members in our marker may be outdated, so that their quorum proves nothing."""
     return state.position < context.view.record.entry(state.shard).position
 
@@ -402,7 +402,7 @@ def _is_barred(context: Context, state: TermState) -> bool:
 def _everyone(context: Context, state: TermState) -> frozenset[str]:
     """The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them."""
     view, nodes = context.view, nodes_in_shard(context.view, state)
-    is_current = keepers.is_in_force(view) or _is_barred(context, state)
+    is_current = keepers.is_in_force(view) or _is_fenced(context, state)
     return nodes | view.record.entry(state.shard).members if is_current else nodes
 
 

@@ -131,7 +131,7 @@ def _count_spares(context: Context, able: list[Node]) -> int:
     if not (keepers.is_in_force(view) and keepers.is_majority_where(view, able.__contains__)):
         return 0
     free = (each for each in known if not (each.primary or each.slot_count or each.has_stray_keys))
-    return sum(not (each.why_unfit or each.is_busy or each.is_leaving) for each in free)
+    return sum(not (each.why_ineligible or each.is_busy or each.is_leaving) for each in free)
 
 
 def _is_linked(context: Context, replica: Node) -> bool:

@@ -22,7 +22,7 @@ from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind, Note
-from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH, Action, LayoutPlan, Status, Step
+from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH, Action, LayoutPlan, NodeStatus, Step
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.voters import keepers
 
@@ -35,9 +35,9 @@ REPORT_AFTER_MS = 2000
 """Most obstacles pass sooner, and are not worth a line in the log."""
 
 
-def advance(context: Context) -> None:
+def reconcile(context: Context) -> None:
     """Runs in each sweep."""
-    view, state = context.view, context.upkeep
+    view, state = context.view, context.controller
     if view.spec is None or discovery.is_alone(view) or view.awaiting_failover:
         state.plan, state.planned_for = LayoutPlan(), None
         return
@@ -56,27 +56,27 @@ def advance(context: Context) -> None:
     step = None if is_paused else step
     detach.advance(context, step.removes if step else "")
     is_due = step and context.now_ms >= state.step_due_ms and _is_ours(context, step)
-    if step and is_due and (not step.removes or detach.has_left(context, step.removes, own)):
+    if step and is_due and (not step.removes or detach.is_detached(context, step.removes, own)):
         _take(context, step)
 
 
 def has_work(context: Context) -> bool:
     """A cluster that only waits for more nodes may rest."""
-    plan = context.upkeep.plan
-    is_recent = bool(plan.obstacle and context.upkeep.obstacle_due_ms)
+    plan = context.controller.plan
+    is_recent = bool(plan.obstacle and context.controller.obstacle_due_ms)
     return is_recent or (plan.step is not None and not plan.is_paused)
 
 
 def _is_dismissed(context: Context) -> bool:
-    if not context.upkeep.is_returning or context.health is not Health.OK:
+    if not context.controller.is_returning or context.health is not Health.OK:
         return False
     return context.view.is_majority_where(
         lambda node: node.is_myself or rejoin.has_forgotten_us(context, node)
     )
 
 
-def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
-    view, state = context.view, context.upkeep
+def _look(context: Context, spec: Spec, own: NodeStatus) -> LayoutPlan:
+    view, state = context.view, context.controller
     known = {node: status for node in view.others() if (status := statuses.of(context, node)) is not None}
     known[view.myself] = own
     if own.consent and (step := recovery.next_step(context, spec, known)):
@@ -102,7 +102,7 @@ def _look(context: Context, spec: Spec, own: Status) -> LayoutPlan:
 
 
 def _update_plan(context: Context, plan: LayoutPlan) -> None:
-    state = context.upkeep
+    state = context.controller
     if (plan.step, plan.is_paused) != (state.plan.step, state.plan.is_paused):
         state.step_due_ms, state.step_offset = context.now_ms + SETTLE_MS, context.offset
         if plan.step and plan.step.action in _PATIENT:
@@ -123,7 +123,7 @@ def _is_ours(context: Context, step: Step) -> bool:
 
 def _take(context: Context, step: Step) -> None:
     """A step that had no effect is repeated, less and less often."""
-    state, other = context.upkeep, context.view.nodes.get(step.other, context.myself)
+    state, other = context.controller, context.view.nodes.get(step.other, context.myself)
     if step != state.last_step:
         state.last_step, state.retry_at_ms, state.retry_ms = step, 0, RETRY_MS
     if context.now_ms < state.retry_at_ms:
@@ -147,8 +147,8 @@ def _take(context: Context, step: Step) -> None:
             specs.finish_resizing(context)
         case Action.TAKE_OVER:
             election.take_over(context, other)
-        case Action.GIVE_UP:
-            recovery.give_up(context)
+        case Action.FORGET_FAILED:
+            recovery.forget_failed_nodes(context)
         case Action.CLAIM:
             recovery.claim(context, step.slots)
 
@@ -160,7 +160,7 @@ def _report(context: Context, text: str, slots: int = 0) -> None:
 
 def on_export_ended(context: Context, event: ExportEnded) -> None:
     text = "".join(char if char.isprintable() else " " for char in event.failure[:MAX_TEXT_LENGTH])
-    context.upkeep.is_exporting, context.upkeep.failure = False, text
+    context.controller.is_exporting, context.controller.failure = False, text
 
 
 def set_leaving(context: Context, *, is_leaving: bool) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from shoal.cluster.layout import statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.layout_status import Status
+from shoal.cluster.state.layout_status import NodeStatus
 
 
 def advance(context: Context, node_id: str) -> None:
@@ -23,18 +23,18 @@ def advance(context: Context, node_id: str) -> None:
     behind = [
         node
         for node in me.replicas
-        if node_id and node.id != node_id and node.replication_offset < context.upkeep.step_offset
+        if node_id and node.id != node_id and node.replication_offset < context.controller.step_offset
         if (status := statuses.of(context, node)) and status.has_copy
     ]
     for node in behind:
         if not node.ping_sent_ms:
             gossip.send_ping(context, node)  # the reply has its offset
-    context.upkeep.dismissed = "" if behind or node_id == me.id else node_id
+    context.controller.dismissed = "" if behind or node_id == me.id else node_id
     if context.terms is not None:
-        context.terms.dismissed = context.upkeep.dismissed
+        context.terms.dismissed = context.controller.dismissed
 
 
-def has_left(context: Context, node_id: str, own: Status) -> bool:
+def is_detached(context: Context, node_id: str, own: NodeStatus) -> bool:
     view, me, marker = context.view, context.myself, context.terms.marker if context.terms else None
     has_data = me.shard_primary.slot_count or view.handoffs or view.importing
     if node_id == me.id and has_data and marker is not None and me.id in marker.ids:

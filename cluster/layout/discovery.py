@@ -13,10 +13,10 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.events import HostnameResolved, LinkClosed
 from shoal.cluster.membership import links, newcomer
 from shoal.cluster.settings import Seed
-from shoal.cluster.state.bootstrap_plans import Seat
+from shoal.cluster.state.bootstrap_plans import Endpoint
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import bus_address, is_loopback
-from shoal.cluster.state.seeking import Call, Hello, Peer, Standing
+from shoal.cluster.state.seeking import Call, Hello, Peer, Phase
 from shoal.cluster.state.view import ClusterView, Link
 
 MODULE_ID = int.from_bytes(b"ShoalSee")
@@ -36,15 +36,15 @@ def is_alone(view: ClusterView) -> bool:
     return len(view.nodes) == 1 and not view.myself.slot_count
 
 
-def standing(context: Context) -> Standing:
-    if why_aside(context):
-        return Standing.ASIDE
+def phase(context: Context) -> Phase:
+    if why_excluded(context):
+        return Phase.EXCLUDED
     if context.view.spec is None:
-        return Standing.EMPTY
-    return Standing.JOINING if is_alone(context.view) else Standing.MEMBER
+        return Phase.EMPTY
+    return Phase.JOINING if is_alone(context.view) else Phase.MEMBER
 
 
-def why_aside(context: Context) -> str:
+def why_excluded(context: Context) -> str:
     view, settings = context.view, context.settings
     if not is_alone(view):
         if view.spec is None:
@@ -58,8 +58,8 @@ def why_aside(context: Context) -> str:
 
 
 def own_hello(context: Context) -> Hello:
-    state, ours = context.seeking, standing(context)
-    is_resolved = ours is Standing.EMPTY and not unresolved(context)
+    state, ours = context.discovery, phase(context)
+    is_resolved = ours is Phase.EMPTY and not unresolved(context)
     return Hello(
         ours,
         context.view.spec,
@@ -69,13 +69,13 @@ def own_hello(context: Context) -> Hello:
         addresses(context) if is_resolved else None,
         context.view.promises,
         state.proposal,
-        why_aside(context) or state.obstacle,
+        why_excluded(context) or state.obstacle,
     )
 
 
-def seat_of(header: Header, ip: str) -> Seat:
+def endpoint_of(header: Header, ip: str) -> Endpoint:
     """`ip` is used unless the sender announces an address."""
-    return Seat(
+    return Endpoint(
         header.sender, header.ip or bus_address(ip), header.port, header.bus_port, header.secondary_port
     )
 
@@ -85,7 +85,7 @@ def seat_of(header: Header, ip: str) -> Seat:
 
 def locate(context: Context, header: Header, ip: str, hello: Hello) -> Peer:
     """A loopback address in a hello means the sender's machine, which may not be ours."""
-    seat = seat_of(header, links.outside_ip(context, ip))
+    seat = endpoint_of(header, links.outside_ip(context, ip))
     if hello.addresses and seat.ip and not is_loopback(ip):
         there = (Seed(seat.ip if is_loopback(host) else host, port) for host, port in hello.addresses)
         hello = hello._replace(addresses=frozenset(there))
@@ -98,16 +98,16 @@ def learn_own_names(context: Context, hello: Hello) -> None:
     Silence there proves nothing: a member may have that address. A caller that the name led to us does.
     """
     for name in hello.called[1:]:
-        here, there = context.seeking.resolved.get(name, ()), bus_address(hello.called[0])
+        here, there = context.discovery.resolved.get(name, ()), bus_address(hello.called[0])
         if len(here) == 1 and is_loopback(here[0]) and there not in ("", here[0]):
-            context.seeking.own_names[name] = there
+            context.discovery.own_names[name] = there
 
 
 def on_resolved(context: Context, event: HostnameResolved) -> None:
     """A name may give two addresses of each node, which need not listen on both. Like links, take IPv4."""
     usable = [ip for ip in event.addresses if bus_address(ip)]
     ips = tuple(ip for ip in usable if ":" not in ip) or tuple(usable)
-    state = context.seeking
+    state = context.discovery
     for seed in context.settings.seeds:
         if seed.host == event.hostname:
             if ips != state.resolved.get(seed.host):
@@ -118,7 +118,7 @@ def on_resolved(context: Context, event: HostnameResolved) -> None:
 
 
 def add_lead(context: Context, address: Seed) -> None:
-    leads = context.seeking.leads
+    leads = context.discovery.leads
     if address not in leads:
         for old in [old for old, seen_ms in leads.items() if context.now_ms - seen_ms > LEAD_MS]:
             del leads[old]
@@ -127,7 +127,7 @@ def add_lead(context: Context, address: Seed) -> None:
 
 def addresses(context: Context) -> frozenset[Seed]:
     """What the seeds resolve to, and the recent leads."""
-    state, seeds = context.seeking, context.settings.seeds
+    state, seeds = context.discovery, context.settings.seeds
     named = {
         Seed(state.own_names.get(name, ip), port)
         for name, port in seeds
@@ -137,7 +137,7 @@ def addresses(context: Context) -> frozenset[Seed]:
 
 
 def unresolved(context: Context) -> list[str]:
-    return [seed.host for seed in context.settings.seeds if not context.seeking.resolved.get(seed.host)]
+    return [seed.host for seed in context.settings.seeds if not context.discovery.resolved.get(seed.host)]
 
 
 # Calling
@@ -145,12 +145,12 @@ def unresolved(context: Context) -> list[str]:
 
 def peers(context: Context) -> dict[Seed, Peer]:
     """The nodes that answer, by the address that we call. A seed may lead to this node too."""
-    return {address: call.peer for address, call in context.seeking.calls.items() if call.peer is not None}
+    return {address: call.peer for address, call in context.discovery.calls.items() if call.peer is not None}
 
 
 def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
     """Call exactly these addresses. Runs in each sweep."""
-    calls, now_ms = context.seeking.calls, context.now_ms
+    calls, now_ms = context.discovery.calls, context.now_ms
     for address in sorted(calls.keys() - wanted):
         _hang_up(context, calls.pop(address))
     if not wanted:
@@ -164,7 +164,7 @@ def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
             due += [address] if now_ms >= call.dialed_ms + REPEAT_MS else []
         elif link.connected and (hello != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
             call.sent, call.sent_ms = hello, now_ms
-            names = (name for name, ips in context.seeking.resolved.items() if ips == (address.host,))
+            names = (name for name, ips in context.discovery.resolved.items() if ips == (address.host,))
             payload = hello._replace(called=(address.host, *names)).encode()
             context.send(link, Module(context.header(), MODULE_ID, CALL, payload))
     context.rng.shuffle(due)
@@ -179,13 +179,13 @@ def _hang_up(context: Context, call: Call) -> None:
 
 
 def on_closed(context: Context, event: LinkClosed) -> None:
-    for call in context.seeking.calls.values():
+    for call in context.discovery.calls.values():
         if call.link == event.link:
             call.peer, call.error = None, event.error
 
 
 def record_answer(context: Context, link: Link, peer: Peer) -> None:
-    for call in context.seeking.calls.values():
+    for call in context.discovery.calls.values():
         if call.link == link.id:
             call.peer, call.heard_ms, call.error = peer, context.now_ms, ""
 

@@ -11,7 +11,7 @@ from shoal.cluster.state.history import Kind, Note
 
 def advance(context: Context) -> None:
     """Runs in each sweep, before the step. The warning stays for the drain: keys may be gone already."""
-    state, seen = context.upkeep, context.upkeep.planned_for
+    state, seen = context.controller, context.controller.planned_for
     if not isinstance(seen, Inventory):
         return
     if not resharding.shards_to_drain(seen):

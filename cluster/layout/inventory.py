@@ -10,37 +10,37 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.layout_status import IS_BUSY, Status
+from shoal.cluster.state.layout_status import IS_BUSY, NodeStatus
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
-from shoal.cluster.voters.selection import FEWEST_VOTERS
+from shoal.cluster.voters.selection import MIN_VOTERS
 
 NO_OWNER = "some slots have no owner"
-SILENT = Status(why_unfit="does not answer")
+NO_STATUS = NodeStatus(why_ineligible="does not answer")
 """Stands in for the status of a node that is down, or whose latest change we have yet to hear of."""
 
 
 class Member(NamedTuple):
     id: str
-    status: Status
+    status: NodeStatus
     is_lost: bool = False
     """Whether it has been gone for the node timeout. Until then it keeps its seat."""
-    holds_majority: bool = False
+    is_needed_for_quorum: bool = False
     """Whether the voters or the keepers could not do without it."""
     is_displaced: bool = False
     """Whether it is lost, and a new node has its name or its address."""
 
     @property
-    def is_fit(self) -> bool:
-        return not self.status.why_unfit
+    def is_eligible(self) -> bool:
+        return not self.status.why_ineligible
 
     @property
     def is_idle(self) -> bool:
-        return self.is_fit and not self.status.is_busy
+        return self.is_eligible and not self.status.is_busy
 
     @property
-    def stays(self) -> bool:
+    def is_active(self) -> bool:
         return not (self.is_lost or self.status.is_leaving)
 
 
@@ -65,9 +65,9 @@ class Group(NamedTuple):
         return self.has_data and node.id in self.primary.status.relies_on
 
     @property
-    def seated(self) -> list[Member]:
+    def active_members(self) -> list[Member]:
         """The members that count for the layout."""
-        return [member for member in self.members if member.stays]
+        return [member for member in self.members if member.is_active]
 
     @property
     def replicas(self) -> list[Member]:
@@ -82,7 +82,7 @@ class Group(NamedTuple):
     @property
     def copies(self) -> list[Member]:
         """The replicas that stay, and have the primary's data."""
-        return [member for member in self.in_sync if member.stays]
+        return [member for member in self.in_sync if member.is_active]
 
 
 class Inventory(NamedTuple):
@@ -109,14 +109,14 @@ class Inventory(NamedTuple):
     def why_unsettled(self) -> str:
         """Why slots may be elsewhere than we think, or an empty string."""
         for group in self.groups:
-            if group.slots and group.primary.status is SILENT:
+            if group.slots and group.primary.status is NO_STATUS:
                 return f"{group.primary.id} does not answer, or its slots keep changing"
             if group.primary.status.is_busy:
                 return f"{group.primary.id} {IS_BUSY}"
         return "" if self.covers_all_slots else NO_OWNER
 
 
-def of(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Inventory:
+def of(context: Context, spec: Spec, known: Mapping[Node, NodeStatus]) -> Inventory:
     """`known` has the nodes that have our spec, and are as we see them."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
@@ -147,17 +147,15 @@ def of(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Inventory:
     )
 
 
-def _member(view: ClusterView, node: Node, known: Mapping[Node, Status]) -> Member:
+def _member(view: ClusterView, node: Node, known: Mapping[Node, NodeStatus]) -> Member:
     """Of three voters, a lost one stays: its return would let the shard survive the next failure."""
     if node in known:
         if not known[node].is_leaving:
             return Member(node.id, known[node])
         stays = (known.keys() - {node}).__contains__
         may_go = view.is_majority_where(stays) and keepers.is_majority_where(view, stays)
-        is_about_to_resign = (
-            node.id in view.record.keepers.ids and len(view.record.keepers.ids) > FEWEST_VOTERS
-        )
-        return Member(node.id, known[node], holds_majority=is_about_to_resign or not may_go)
+        is_about_to_resign = node.id in view.record.keepers.ids and len(view.record.keepers.ids) > MIN_VOTERS
+        return Member(node.id, known[node], is_needed_for_quorum=is_about_to_resign or not may_go)
     is_lost = node.has_timed_out and (node.fail or node.noaddr)
-    holds_majority = len(known) < FEWEST_VOTERS if view.votes(node) else node.id in view.record.keepers.ids
-    return Member(node.id, SILENT, is_lost, holds_majority, is_lost and view.is_displaced(node))
+    is_needed_for_quorum = len(known) < MIN_VOTERS if view.votes(node) else node.id in view.record.keepers.ids
+    return Member(node.id, NO_STATUS, is_lost, is_needed_for_quorum, is_lost and view.is_displaced(node))

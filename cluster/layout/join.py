@@ -21,12 +21,12 @@ from shoal.cluster.failover import data_age
 from shoal.cluster.layout import bootstrap, discovery, initial_topology, recovery, rejoin, specs
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
-from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Seat
-from shoal.cluster.state.context import Context, ListChange
-from shoal.cluster.state.layout_status import Upkeep
+from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Endpoint
+from shoal.cluster.state.context import Context, Reconfiguration
+from shoal.cluster.state.layout_status import ControllerState
 from shoal.cluster.state.record import NO_RECORD
-from shoal.cluster.state.seeking import Hello, Peer, Standing
-from shoal.cluster.state.spec import UNKNOWN, Notice, Spec
+from shoal.cluster.state.seeking import Hello, Peer, Phase
+from shoal.cluster.state.spec import UNKNOWN, Spec, SpecNotice
 from shoal.cluster.state.view import ClusterView, Link
 
 LOG_AFTER_MS = 1000
@@ -34,24 +34,24 @@ LOG_AFTER_MS = 1000
 LOG_EVERY_MS = 5000
 
 
-def is_seeking(context: Context) -> bool:
+def needs_seeds(context: Context) -> bool:
     """Whether this node needs its seeds now."""
     if not context.settings.seeds:
         return False
     if discovery.is_alone(context.view):
-        return not discovery.why_aside(context)
+        return not discovery.why_excluded(context)
     return not all(node.is_working for node in context.view.others()) or recovery.is_wanted(context)
 
 
 def advance(context: Context) -> None:
     """Runs in each sweep."""
-    view, state, standing = context.view, context.seeking, discovery.standing(context)
-    if standing is Standing.EMPTY:
+    view, state, phase = context.view, context.discovery, discovery.phase(context)
+    if phase is Phase.EMPTY:
         wanted = bootstrap.advance(context)
     else:
-        state.proposal, state.obstacle = None, _obstacle(context, standing)
-        wanted = _unknown_addresses(context) if is_seeking(context) else set()
-    if standing is Standing.JOINING and view.spec and recovery.has_joined_in_vain(context, view.spec):
+        state.proposal, state.obstacle = None, _obstacle(context, phase)
+        wanted = _unknown_addresses(context) if needs_seeds(context) else set()
+    if phase is Phase.JOINING and view.spec and recovery.is_join_orphaned(context, view.spec):
         context.log(Level.WARNING, f"cluster-allow-data-loss: cluster {view.spec.cluster_id} is gone.")
         view.spec = None
         context.persist(fsync=True)
@@ -65,10 +65,12 @@ def advance(context: Context) -> None:
         context.persist()
 
 
-def _obstacle(context: Context, standing: Standing) -> str:
-    if standing is Standing.JOINING and context.view.spec is not None:
+def _obstacle(context: Context, phase: Phase) -> str:
+    if phase is Phase.JOINING and context.view.spec is not None:
         return f"it waits for a member of cluster {context.view.spec.cluster_id}"
-    return discovery.why_aside(context) if context.settings.seeds and discovery.is_alone(context.view) else ""
+    return (
+        discovery.why_excluded(context) if context.settings.seeds and discovery.is_alone(context.view) else ""
+    )
 
 
 def _unknown_addresses(context: Context) -> set[Seed]:
@@ -81,10 +83,10 @@ def _unknown_addresses(context: Context) -> set[Seed]:
 def reset(context: Context, *, hard: bool) -> None:
     """CLUSTER RESET SOFT and LEAVE take a node out for good. After HARD, it is like a new one."""
     view = context.view
-    view.spec, view.promises, context.seeking.proposal = None, NO_PROMISES, None
+    view.spec, view.promises, context.discovery.proposal = None, NO_PROMISES, None
     view.was_reset |= bool(context.settings.seeds) and (view.is_leaving or not hard)
-    view.is_leaving, context.upkeep = False, Upkeep()
-    view.record, context.keeper_change = NO_RECORD, ListChange()
+    view.is_leaving, context.controller = False, ControllerState()
+    view.record, context.keeper_change = NO_RECORD, Reconfiguration()
 
 
 # Hellos
@@ -100,31 +102,31 @@ def receive_hello(
     if context.settings.seeds and (discovery.is_alone(context.view) or not context.myself.ip):
         links.learn_own_ip(context, event.local_ip)
     peer = discovery.locate(context, header, event.peer_ip, hello)
-    if peer.seat.id != context.myself.id and peer.seat.ip:
+    if peer.endpoint.id != context.myself.id and peer.endpoint.ip:
         discovery.learn_own_names(context, hello)
         _meet(context, peer, header)
     if message.kind != discovery.CALL:
         discovery.record_answer(context, link, peer)
         return
-    if discovery.is_alone(context.view) and context.settings.seeds and peer.seat.ip:
-        discovery.add_lead(context, peer.seat.address)
+    if discovery.is_alone(context.view) and context.settings.seeds and peer.endpoint.ip:
+        discovery.add_lead(context, peer.endpoint.address)
     discovery.answer(context, link)
 
 
 def _meet(context: Context, peer: Peer, header: Header) -> None:
-    view, (seat, hello), standing = context.view, peer, discovery.standing(context)
+    view, (seat, hello), phase = context.view, peer, discovery.phase(context)
     if (known := view.nodes.get(seat.id)) is not None:
         if hostnames.is_out_of_contact(known, context.now_ms):
             links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
-    elif standing is Standing.EMPTY:
+    elif phase is Phase.EMPTY:
         if hello.spec is None:
             bootstrap.receive(context, peer)
-        elif not bootstrap.follow(context, hello.spec.cluster_id) and hello.standing is Standing.MEMBER:
-            view.spec, view.promises, context.seeking.proposal = hello.spec, NO_PROMISES, None
+        elif not bootstrap.follow(context, hello.spec.cluster_id) and hello.phase is Phase.MEMBER:
+            view.spec, view.promises, context.discovery.proposal = hello.spec, NO_PROMISES, None
             context.persist(fsync=True)
             context.log(Level.NOTICE, f"Joining cluster {hello.spec.cluster_id} as a spare.")
-    elif standing is Standing.MEMBER and _is_ours(view, hello.spec):
-        if hello.standing is Standing.JOINING:
+    elif phase is Phase.MEMBER and _is_ours(view, hello.spec):
+        if hello.phase is Phase.JOINING:
             _admit(context, seat)
         elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
             initial_topology.add_node(
@@ -136,7 +138,7 @@ def _is_ours(view: ClusterView, spec: Spec | None) -> bool:
     return view.spec is not None and spec is not None and spec.cluster_id == view.spec.cluster_id
 
 
-def _admit(context: Context, seat: Seat) -> None:
+def _admit(context: Context, seat: Endpoint) -> None:
     """Peers that answer but open no link to us have forgotten us. A new node would end our ban."""
     view = context.view
     working = [node for node in view.others() if node.is_working]
@@ -154,19 +156,19 @@ def receive_notice(
 ) -> None:
     """A notice comes first on a member's link. So a founder has its seat before it answers a ping."""
     try:
-        notice = Notice.decode(message.payload)
+        notice = SpecNotice.decode(message.payload)
     except ValueError:
         return
     view = context.view
     if header.sender not in view.nodes:
-        standing, is_for_us = discovery.standing(context), notice.receiver == context.myself.id
-        if standing is Standing.EMPTY:
+        phase, is_for_us = discovery.phase(context), notice.receiver == context.myself.id
+        if phase is Phase.EMPTY:
             bootstrap.follow(context, notice.spec.cluster_id)
-        elif standing is Standing.JOINING and is_for_us and _is_ours(view, notice.spec):
-            initial_topology.add_node(context, discovery.seat_of(header, event.peer_ip))
-        elif standing is Standing.MEMBER and is_for_us and _is_ours(view, notice.spec):
+        elif phase is Phase.JOINING and is_for_us and _is_ours(view, notice.spec):
+            initial_topology.add_node(context, discovery.endpoint_of(header, event.peer_ip))
+        elif phase is Phase.MEMBER and is_for_us and _is_ours(view, notice.spec):
             if rejoin.may_return(context, header, message.kind):
-                _admit(context, discovery.seat_of(header, event.peer_ip))
+                _admit(context, discovery.endpoint_of(header, event.peer_ip))
             elif message.kind != UNKNOWN:
                 rejoin.turn_away(context, header, link)
         elif view.spec is not None and not _is_ours(view, notice.spec):

@@ -17,7 +17,7 @@ from shoal.cluster.layout import discovery, statuses
 from shoal.cluster.layout.inventory import NO_OWNER
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.layout_status import Status
+from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers, selection
@@ -25,13 +25,13 @@ from shoal.cluster.voters import keepers, selection
 
 def advance(context: Context) -> None:
     """Runs in each sweep."""
-    if discovery.is_alone(context.view) or context.upkeep.is_returning:
+    if discovery.is_alone(context.view) or context.controller.is_returning:
         context.service.is_new = True
-    elif context.service.is_new and not why_wait(context):
+    elif context.service.is_new and not why_not_ready(context):
         context.service.is_new = False
 
 
-def why_wait(context: Context) -> str:
+def why_not_ready(context: Context) -> str:
     """Why no other node should be stopped yet, or an empty string."""
     view, me, spec = context.view, context.myself, context.view.spec
     if me.owns_slots or discovery.is_alone(view):
@@ -54,15 +54,15 @@ def _replicas(context: Context, spec: Spec) -> int:
     return max(spec.layout.replicas, context.settings.durable_replicas)
 
 
-def _needs_more_nodes(context: Context, spec: Spec, known: dict[Node, Status]) -> bool:
+def _needs_more_nodes(context: Context, spec: Spec, known: dict[Node, NodeStatus]) -> bool:
     """Whether this node has its copy, and those that are left cannot fill the other seats."""
     me, view = context.myself, context.view
     left = sum(not (node.has_timed_out or node.is_witness) for node in view.nodes.values())
-    is_done = (known[me].has_copy or me.is_witness) and context.upkeep.plan.step is None
+    is_done = (known[me].has_copy or me.is_witness) and context.controller.plan.step is None
     return is_done and left < view.size * (1 + _replicas(context, spec))
 
 
-def _missing_copy(context: Context, spec: Spec, known: dict[Node, Status]) -> str:
+def _missing_copy(context: Context, spec: Spec, known: dict[Node, NodeStatus]) -> str:
     for primary in (node for node in context.view.nodes.values() if node.owns_slots):
         copies = sum(node in known and known[node].has_copy for node in primary.replicas)
         if primary not in known or copies < _replicas(context, spec):
@@ -70,7 +70,7 @@ def _missing_copy(context: Context, spec: Spec, known: dict[Node, Status]) -> st
     return "" if context.view.assigned_bits == ALL_SLOTS else NO_OWNER
 
 
-def _unsettled(context: Context, known: dict[Node, Status]) -> str:
+def _unsettled(context: Context, known: dict[Node, NodeStatus]) -> str:
     """This goes by ids, because a new node may never hear of one that has failed."""
     view, me = context.view, context.myself
     counted = view.record.keepers.ids.union(view.voter_ids, *(each.keeps.split() for each in known.values()))

@@ -27,8 +27,8 @@ from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.layout_status import Action, Status, Step
-from shoal.cluster.state.seeking import Standing
+from shoal.cluster.state.layout_status import Action, NodeStatus, Step
+from shoal.cluster.state.seeking import Phase
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
@@ -64,19 +64,19 @@ def consent(context: Context, spec: Spec) -> str:
     return sha256(" ".join(sorted(ids)).encode()).hexdigest()
 
 
-def has_joined_in_vain(context: Context, spec: Spec) -> bool:
+def is_join_orphaned(context: Context, spec: Spec) -> bool:
     """Whether the last member went before it could admit this node, which now holds up a founding."""
     if not context.settings.allows_data_loss or context.settings.layout_paused:
         return False
-    standings = {peer.hello.standing for peer in discovery.peers(context).values()}
+    standings = {peer.hello.phase for peer in discovery.peers(context).values()}
     is_enough = len(_behind_seeds(context, ())) >= spec.layout.nodes
-    return is_enough and standings <= {Standing.EMPTY, Standing.JOINING}
+    return is_enough and standings <= {Phase.EMPTY, Phase.JOINING}
 
 
 def _behind_seeds(context: Context, working: Collection[Node]) -> set[str]:
     """The ids of the nodes that the seeds lead to. Empty unless all of them answer."""
     answers = {Seed(node.ip, node.bus_port): node.id for node in working}
-    answers |= {address: peer.seat.id for address, peer in discovery.peers(context).items()}
+    answers |= {address: peer.endpoint.id for address, peer in discovery.peers(context).items()}
     addresses = discovery.addresses(context)
     if discovery.unresolved(context) or addresses - answers.keys():
         return set()
@@ -86,7 +86,7 @@ def _behind_seeds(context: Context, working: Collection[Node]) -> set[str]:
 # The next step
 
 
-def next_step(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Step | None:
+def next_step(context: Context, spec: Spec, known: Mapping[Node, NodeStatus]) -> Step | None:
     view, own = context.view, known[context.myself].consent
     working = [node for node in view.nodes.values() if node.is_working]
     if not own or any(node not in known or known[node].consent != own for node in working):
@@ -97,7 +97,7 @@ def next_step(context: Context, spec: Spec, known: Mapping[Node, Status]) -> Ste
         return None  # it may have the keys of the free slots
     needs_force = keepers.why_no_majority(view) and not context.keeper_change.is_forced
     if needs_force or (view.nodes.keys() | view.voters.ids - view.forgotten_voters) - {n.id for n in known}:
-        return Step(Action.GIVE_UP)
+        return Step(Action.FORGET_FAILED)
     free = ALL_SLOTS & ~view.assigned_bits
     if not free or any(status.is_busy or status.has_stray_keys for status in known.values()):
         return None
@@ -118,7 +118,7 @@ def _place(context: Context, seen: inventory.Inventory, free: int) -> Step | Non
         zones = [shard.primary.status.zone for shard in seen.shards]
         empty = (group.primary for group in seen.groups if not group.slots)
         if spares := [node for node in empty if not context.view.nodes[node.id].is_witness]:
-            spare = min(spares, key=lambda node: (not node.stays, zones.count(node.status.zone)))
+            spare = min(spares, key=lambda node: (not node.is_active, zones.count(node.status.zone)))
             share = islice(slots_of(free), max(free.bit_count() // missing, 1))
             return Step(Action.CLAIM, spare.id, slots=bits_of(share))
         if extras := placement.extras(seen):
@@ -130,7 +130,7 @@ def _place(context: Context, seen: inventory.Inventory, free: int) -> Step | Non
 # Taking it
 
 
-def give_up(context: Context) -> None:
+def forget_failed_nodes(context: Context) -> None:
     """A node that has joined late knows some voters only by their ids."""
     view = context.view
     for node in view.others():

@@ -44,19 +44,19 @@ def turn_away(context: Context, header: Header, link: Link) -> None:
 
 def on_turned_away(context: Context, sender: Node, shard_id: str) -> None:
     """Pings tell no shard id to a stranger. A primary needs it, if its successor is new in the shard."""
-    context.upkeep.unknown_to[sender.id] = context.now_ms
+    context.controller.unknown_to[sender.id] = context.now_ms
     if shard_id and context.myself.is_primary:
         sender.shard_id, sender.has_made_up_shard = shard_id, False
 
 
 def has_forgotten_us(context: Context, node: Node) -> bool:
-    heard_ms = context.upkeep.unknown_to.get(node.id)
+    heard_ms = context.controller.unknown_to.get(node.id)
     is_recent = heard_ms is not None and context.now_ms < heard_ms + NEWS_MS
     return is_recent and node.inbound_link not in context.view.links
 
 
 def is_forgotten(context: Context) -> bool:
-    if not context.upkeep.unknown_to:
+    if not context.controller.unknown_to:
         return False
     owners = [n for n in context.view.others() if n.owns_slots and n.is_working and not n.has_old_files]
     return bool(owners) and all(has_forgotten_us(context, node) for node in owners)
@@ -64,7 +64,7 @@ def is_forgotten(context: Context) -> bool:
 
 def advance(context: Context) -> None:
     """Runs in each sweep. The node is complete again once it catches up with its primary (see terms.py)."""
-    state = context.upkeep
+    state = context.controller
     was_returning = state.is_returning
     if has_lost_slots_open(context):
         _close_lost_slots(context)

@@ -20,7 +20,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.spec import MODULE_ID, RETURNING, Notice, Spec
+from shoal.cluster.state.spec import MODULE_ID, RETURNING, Spec, SpecNotice
 from shoal.cluster.state.view import ClusterView, Link, Node
 
 # Changing the layout
@@ -31,7 +31,7 @@ def start(context: Context) -> None:
     if layout is not None and (discovery.is_alone(view) or layout in view.started_with):
         _remember(context, (layout,))
     else:
-        context.seeking.new_directive = layout
+        context.discovery.new_directive = layout
 
 
 def on_rewritten(context: Context, layout: Layout) -> None:
@@ -47,7 +47,7 @@ def on_set(context: Context, layout: Layout) -> None:
 
 def advance(context: Context) -> None:
     """Runs in each sweep."""
-    view, layout, new = context.view, context.settings.layout, context.seeking.new_directive
+    view, layout, new = context.view, context.settings.layout, context.discovery.new_directive
     if view.spec is None:
         if layout is not None and (new or context.myself.owns_slots):
             _write_first(context, layout)
@@ -78,9 +78,9 @@ def _put_in_force(context: Context, layout: Layout) -> None:
 
 
 def _remember_new_directive(context: Context) -> None:
-    if context.seeking.new_directive is not None:
-        _remember(context, (context.seeking.new_directive,))
-        context.seeking.new_directive = None
+    if context.discovery.new_directive is not None:
+        _remember(context, (context.discovery.new_directive,))
+        context.discovery.new_directive = None
 
 
 def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
@@ -132,7 +132,7 @@ def on_connected(context: Context, link_id: int) -> None:
         send(context, link.node.id, link, QUESTION)
 
 
-def receive(context: Context, sender: Node, notice: Notice, kind: int, link: Link) -> None:
+def receive(context: Context, sender: Node, notice: SpecNotice, kind: int, link: Link) -> None:
     """A node without the directive adopts and answers too."""
     sender.spec = spec = notice.spec
     sender.knows_record, sender.record = bool(notice.shard), sender.record if notice.shard else None
@@ -144,14 +144,14 @@ def receive(context: Context, sender: Node, notice: Notice, kind: int, link: Lin
 
 def _ask_all(context: Context) -> None:
     """Also the nodes that open no link to us, because they may have forgotten us."""
-    view, kind = context.view, RETURNING if context.upkeep.is_returning else QUESTION
+    view, kind = context.view, RETURNING if context.controller.is_returning else QUESTION
     for node in view.others():
         if view.spec is not None and (node.spec != view.spec or node.inbound_link not in view.links):
-            notice = Notice(node.id, view.spec, view.myself.shard_id)
+            notice = SpecNotice(node.id, view.spec, view.myself.shard_id)
             exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=REPEAT_MS)
 
 
 def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:
     if context.view.spec is not None:
-        notice = Notice(receiver, context.view.spec, context.myself.shard_id)
+        notice = SpecNotice(receiver, context.view.spec, context.myself.shard_id)
         context.send(link, Module(context.header(), MODULE_ID, kind, notice.encode()))

@@ -13,12 +13,12 @@ from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.layout_status import MODULE_ID, Status
+from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
 
-def of(context: Context, node: Node) -> Status | None:
+def of(context: Context, node: Node) -> NodeStatus | None:
     """The status of another working node, provided that it agrees with our view of that node."""
     status = _heard(context, node)
     if status is None or not node.is_working or node.spec != context.view.spec:
@@ -26,7 +26,7 @@ def of(context: Context, node: Node) -> Status | None:
     return status if (status.primary, status.slot_count) == (_primary_id(node), node.slot_count) else None
 
 
-def _heard(context: Context, node: Node) -> Status | None:
+def _heard(context: Context, node: Node) -> NodeStatus | None:
     link = context.view.links.get(node.inbound_link)
     return link.status if link is not None else None
 
@@ -35,23 +35,23 @@ def _primary_id(node: Node) -> str:
     return node.primary.id if node.primary is not None else ""
 
 
-def own(context: Context) -> Status:
+def own(context: Context) -> NodeStatus:
     me, view, settings = context.myself, context.view, context.settings
     has_open_slots = bool(
         view.migrating or view.importing or (view.handoffs and not _has_only_leftovers(context))
     )
     data_bytes, evicts_above = _sizes(context)
-    return Status(
+    return NodeStatus(
         _primary_id(me),
         me.zone or me.ip,
-        _why_unfit(context),
-        context.upkeep.failure,
+        _why_ineligible(context),
+        context.controller.failure,
         " ".join(sorted(_relied_on(context))),
         me.slot_count,
         sum(node.is_working for node in me.replicas),
         has_copy=_has_copy(context),
         has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
-        is_busy=has_open_slots or context.upkeep.is_exporting or context.manual.active,
+        is_busy=has_open_slots or context.controller.is_exporting or context.manual.active,
         may_lead=not me.nofailover,
         may_move=settings.allow_replica_migration,
         is_leaving=view.is_leaving,
@@ -79,7 +79,7 @@ def _has_only_leftovers(context: Context) -> bool:
     return is_waiting and not handoffs.recorded_slots(context.view, Stage.ACCEPTED, *YIELDING)
 
 
-def _why_unfit(context: Context) -> str:
+def _why_ineligible(context: Context) -> str:
     if context.myself.is_witness:
         return "is a witness"
     if not context.settings.keeps_layout:
@@ -106,7 +106,10 @@ def _has_copy(context: Context) -> bool:
 
 def _kept(context: Context) -> set[str]:
     """A member has left when neither our marker nor the agreed one names it."""
-    kept, terms = {node.id for node in context.myself.replicas} - {context.upkeep.dismissed}, context.terms
+    kept, terms = (
+        {node.id for node in context.myself.replicas} - {context.controller.dismissed},
+        context.terms,
+    )
     if terms is not None and keepers.is_in_force(context.view):
         kept |= (terms.recorded.ids if terms.recorded else terms.nodes) | (
             terms.marker.ids if terms.marker else set()
@@ -128,7 +131,7 @@ def _relied_on(context: Context) -> set[str]:
     }
 
 
-def announce(context: Context, status: Status) -> None:
+def announce(context: Context, status: NodeStatus) -> None:
     """Runs in each sweep. A node drops a status while it does not know the sender, and so asks later."""
     for node in context.view.others():
         if _heard(context, node) is None:
@@ -140,6 +143,6 @@ def announce(context: Context, status: Status) -> None:
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
     """The next sweep answers a question."""
     with suppress(ValueError):
-        link.status = Status.decode(message.payload)
+        link.status = NodeStatus.decode(message.payload)
     if message.kind == QUESTION and sender.link is not None:
         sender.link.told.pop(MODULE_ID, None)

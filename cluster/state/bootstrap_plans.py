@@ -10,7 +10,7 @@ from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.spec import format_layout, parse_layout
 
 
-class Seat(NamedTuple):
+class Endpoint(NamedTuple):
     """A founding node, with its ports as a header has them."""
 
     id: str
@@ -27,13 +27,13 @@ class Seat(NamedTuple):
         return "/".join(map(str, self))
 
 
-class Plan(NamedTuple):
-    """A whole new cluster. `seats` lists one shard after the other, each with its primary first."""
+class BootstrapPlan(NamedTuple):
+    """A whole new cluster. `nodes` lists one shard after the other, each with its primary first."""
 
     ballot: Term
     cluster_id: str
     layout: Layout
-    seats: tuple[Seat, ...]
+    nodes: tuple[Endpoint, ...]
 
     @property
     def proposer(self) -> str:
@@ -41,20 +41,20 @@ class Plan(NamedTuple):
 
     @property
     def ids(self) -> frozenset[str]:
-        return frozenset(seat.id for seat in self.seats)
+        return frozenset(seat.id for seat in self.nodes)
 
     @property
-    def shards(self) -> list[tuple[Seat, ...]]:
+    def shards(self) -> list[tuple[Endpoint, ...]]:
         size = 1 + self.layout.replicas
-        return [self.seats[at : at + size] for at in range(0, len(self.seats), size)]
+        return [self.nodes[at : at + size] for at in range(0, len(self.nodes), size)]
 
     @property
-    def starters(self) -> tuple[Seat, ...]:
+    def starters(self) -> tuple[Endpoint, ...]:
         """The nodes that may be the first to carry it out. The proposer is one only if it is alone."""
-        return tuple(seat for seat in self.seats if seat.id != self.proposer) or self.seats
+        return tuple(seat for seat in self.nodes if seat.id != self.proposer) or self.nodes
 
     def __str__(self) -> str:
-        return ",".join(map(str, (self.ballot, self.cluster_id, format_layout(self.layout), *self.seats)))
+        return ",".join(map(str, (self.ballot, self.cluster_id, format_layout(self.layout), *self.nodes)))
 
 
 class Promises(NamedTuple):
@@ -62,7 +62,7 @@ class Promises(NamedTuple):
 
     ballot: Term = NO_TERM
     """The node accepts no plan with a smaller one."""
-    plans: tuple[Plan, ...] = ()
+    plans: tuple[BootstrapPlan, ...] = ()
 
     def __str__(self) -> str:
         return ";".join(map(str, (self.ballot, *self.plans)))
@@ -79,20 +79,20 @@ def parse_promises(text: str) -> Promises:
     return Promises(parse_term(ballot), tuple(map(parse_plan, plans)))
 
 
-def parse_plan(text: str) -> Plan:
-    ballot, cluster_id, layout, *seats = text.split(",")
-    plan = Plan(
-        parse_term(ballot), parse_id(cluster_id), parse_layout(layout), tuple(map(_parse_seat, seats))
+def parse_plan(text: str) -> BootstrapPlan:
+    ballot, cluster_id, layout, *nodes = text.split(",")
+    plan = BootstrapPlan(
+        parse_term(ballot), parse_id(cluster_id), parse_layout(layout), tuple(map(_parse_seat, nodes))
     )
-    if not len(plan.seats) == len(plan.ids) == plan.layout.nodes:
+    if not len(plan.nodes) == len(plan.ids) == plan.layout.nodes:
         raise ValueError("a plan does not have the nodes of its layout")
     return plan
 
 
-def _parse_seat(text: str) -> Seat:
+def _parse_seat(text: str) -> Endpoint:
     node_id, ip, *ports = text.split("/")
     port, bus_port, secondary_port = map(parse_port, ports)
-    return Seat(parse_id(node_id), bus_address(ip), port, bus_port, secondary_port)
+    return Endpoint(parse_id(node_id), bus_address(ip), port, bus_port, secondary_port)
 
 
 def parse_port(text: str) -> int:

@@ -31,10 +31,10 @@ from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
-from shoal.cluster.state.layout_status import Upkeep
+from shoal.cluster.state.layout_status import ControllerState
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
-from shoal.cluster.state.seeking import Seeking
+from shoal.cluster.state.seeking import DiscoveryState
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
@@ -139,7 +139,7 @@ class Silence:
 
 
 @dataclass(slots=True)
-class ListChange:
+class Reconfiguration:
     """This process's part in changing the voters, or the keepers (see reconfiguration.py)."""
 
     own_ballot: Ballot | None = None
@@ -207,13 +207,13 @@ class Context:
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
-        self.voter_change, self.keeper_change = ListChange(), ListChange()
+        self.voter_change, self.keeper_change = Reconfiguration(), Reconfiguration()
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
         self.replacing = Replacing()
-        self.seeking = Seeking()
-        self.upkeep = Upkeep()
+        self.discovery = DiscoveryState()
+        self.controller = ControllerState()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0

@@ -16,13 +16,13 @@ IS_BUSY = "is in a migration or a failover"
 """The end of an obstacle that the tool recognizes."""
 
 
-class Status(NamedTuple):
+class NodeStatus(NamedTuple):
     """What only the node itself knows. `primary` and `slot_count` show whether a view of it is current."""
 
     primary: str = ""
     zone: str = ""
     """Its `availability-zone`, or else its address."""
-    why_unfit: str = ""
+    why_ineligible: str = ""
     """Why it takes no step now, as a predicate."""
     failure: str = ""
     """Why its last migration for the layout has failed."""
@@ -55,20 +55,22 @@ class Status(NamedTuple):
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
 
     @classmethod
-    def decode(cls, payload: bytes) -> Status:
+    def decode(cls, payload: bytes) -> NodeStatus:
         """Raises ValueError. Later versions may add lines."""
         lacking = "", "0", "0", "", "0"  # in Shoal 0.3
         lines = [*payload.decode().split("\n"), *lacking][: len(cls._fields)]
         if len(lines) < len(cls._fields) or not all(map(str.isprintable, lines)):
             raise ValueError("invalid status")
-        primary, zone, why_unfit, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
+        primary, zone, why_ineligible, failure = (line[:MAX_TEXT_LENGTH] for line in lines[:4])
         relies_on, slots, replicas, *flags, keeps, size, limit, consent, awaits = lines[4:]
         has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused = (
             flag == "1" for flag in flags
         )
         truths = has_copy, has_keys, is_busy, may_lead, may_move, is_leaving, is_paused
         counts = parse_number(slots), parse_number(replicas)
-        status = cls(primary, zone, why_unfit, failure, relies_on, *counts, *truths, keeps, consent=consent)
+        status = cls(
+            primary, zone, why_ineligible, failure, relies_on, *counts, *truths, keeps, consent=consent
+        )
         return status._replace(
             data_bytes=parse_number(size), evicts_above=parse_number(limit), awaits_replica=awaits == "1"
         )
@@ -85,7 +87,7 @@ class Action(Enum):
     FINISH = "the change of the layout ends"
     SPREAD = "{actor} hands over to its replica {other}, to spread the primaries over the zones"
     TAKE_OVER = "{actor} takes over without an election, because {other} is gone"
-    GIVE_UP = "the nodes that are gone are forgotten"
+    FORGET_FAILED = "the nodes that are gone are forgotten"
     CLAIM = "{actor} takes slots whose keys are lost"
 
 
@@ -123,7 +125,7 @@ class LayoutPlan(NamedTuple):
 
 
 @dataclass(slots=True)
-class Upkeep:
+class ControllerState:
     """None of this is saved."""
 
     plan: LayoutPlan = field(default_factory=LayoutPlan)

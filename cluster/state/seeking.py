@@ -7,7 +7,14 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.bootstrap_plans import Plan, Promises, Seat, parse_plan, parse_port, parse_promises
+from shoal.cluster.state.bootstrap_plans import (
+    BootstrapPlan,
+    Endpoint,
+    Promises,
+    parse_plan,
+    parse_port,
+    parse_promises,
+)
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.spec import Spec, format_layout, parse_layout, parse_spec
 from shoal.support.lazy_dataclasses import dataclass
@@ -15,20 +22,20 @@ from shoal.support.lazy_dataclasses import dataclass
 MAX_NOTE_LENGTH = 400
 
 
-class Standing(StrEnum):
+class Phase(StrEnum):
     EMPTY = "empty"
     """It has never been a member, and has nothing to lose."""
     JOINING = "joining"
     """It has saved a cluster's spec, and knows none of the members yet."""
     MEMBER = "member"
-    ASIDE = "aside"
+    EXCLUDED = "aside"
     """It neither founds nor joins a cluster, and admits no node."""
 
 
 class Hello(NamedTuple):
     """How a node introduces itself, in a call or in the answer."""
 
-    standing: Standing
+    phase: Phase
     spec: Spec | None
     layout: Layout | None
     """Its directive."""
@@ -37,7 +44,7 @@ class Hello(NamedTuple):
     addresses: frozenset[Seed] | None
     """Where an empty node has reason to expect other nodes. None while one of its seeds does not resolve."""
     promises: Promises
-    proposal: Plan | None
+    proposal: BootstrapPlan | None
     note: str
     """Why it stands aside, or what it waits for."""
     called: tuple[str, ...] = ()
@@ -46,7 +53,7 @@ class Hello(NamedTuple):
     def encode(self) -> bytes:
         addresses = " ".join(f"{ip}/{port}" for ip, port in sorted(self.addresses or ()))
         lines = (
-            self.standing,
+            self.phase,
             self.spec or "",
             format_layout(self.layout) if self.layout else "",
             self.zone,
@@ -63,11 +70,11 @@ class Hello(NamedTuple):
     def decode(cls, payload: bytes) -> Hello:
         """Raises ValueError. Later versions may add lines."""
         lines = payload.decode("ascii").split("\n")
-        standing, spec, layout, zone, is_witness, addresses, promises, proposal, note = lines[:9]
+        phase, spec, layout, zone, is_witness, addresses, promises, proposal, note = lines[:9]
         if not note.isprintable():
             raise ValueError("a note has control characters")
         return cls(
-            Standing(standing),
+            Phase(phase),
             parse_spec(spec) if spec else None,
             parse_layout(layout) if layout else None,
             zone,
@@ -90,7 +97,7 @@ def _parse_address(text: str) -> Seed:
 class Peer(NamedTuple):
     """A node that has sent its hello."""
 
-    seat: Seat
+    seat: Endpoint
     hello: Hello
 
 
@@ -111,7 +118,7 @@ class Call:
 
 
 @dataclass(slots=True)
-class Seeking:
+class DiscoveryState:
     """A node's search for its cluster and its spec. What must survive a restart is in the view."""
 
     resolved: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -124,7 +131,7 @@ class Seeking:
     candidates: frozenset[str] = frozenset()
     """The nodes that could found a cluster, ever since `changed_ms`."""
     changed_ms: int = 0
-    proposal: Plan | None = None
+    proposal: BootstrapPlan | None = None
     obstacle: str = ""
     """Why this node is not in a cluster yet."""
     logged: str = ""

@@ -37,7 +37,7 @@ class Spec(NamedTuple):
         return text if self.former_shards is None else f"{text}/{'+'.join(self.former_shards)}"
 
 
-class Notice(NamedTuple):
+class SpecNotice(NamedTuple):
     """A member's spec, for a node that it knows."""
 
     receiver: str
@@ -49,7 +49,7 @@ class Notice(NamedTuple):
         return f"{self.receiver} {self.spec} {self.shard}".encode()
 
     @classmethod
-    def decode(cls, payload: bytes) -> Notice:
+    def decode(cls, payload: bytes) -> SpecNotice:
         """Raises ValueError. Later versions may add fields."""
         receiver, spec, *more = payload.decode("ascii").split()
         return cls(receiver, parse_spec(spec), *map(parse_id, more[:1]))

@@ -26,7 +26,7 @@ from shoal.cluster.slot_sets import (
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.layout_status import Status
+from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.record import Record, Watermark
 from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.spec import Spec
@@ -57,7 +57,7 @@ class Link:
     """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
     told: dict[int, tuple[object, int]] = field(default_factory=dict)
     """For each subject: the latest news on this outbound link, and its time (see exchange.py)."""
-    status: Status | None = None
+    status: NodeStatus | None = None
     """The peer's status for the layout. It ends with this inbound link, because the peer may restart."""
 
     @property

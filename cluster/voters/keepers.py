@@ -113,7 +113,7 @@ def add(context: Context, news: Record, *, fsync: bool = True) -> None:
     view.record = new
     context.persist(fsync=fsync)
     if new.ballot != old.ballot:
-        reconfiguration.give_way(context, context.keeper_change)
+        reconfiguration.back_off(context, context.keeper_change)
     if new.keepers.groups != old.keepers.groups and len(new.keepers.groups) == 1:
         names = ", ".join(sorted(new.keepers.ids)) or "nobody, until all nodes run Shoal 0.4 or later"
         context.log(Level.NOTICE, f"The cluster record is now kept by {names}.")

@@ -22,14 +22,14 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
-from shoal.cluster.state.context import Context, Election, ListChange
+from shoal.cluster.state.context import Context, Election, Reconfiguration
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group, VoterList, VoterStatus
 from shoal.cluster.voters import selection
 
-PATIENCE_MS = 500
+BACKOFF_MS = 500
 """A primary lets a rival's ballot work for at least this long."""
 
 
@@ -54,7 +54,7 @@ def advance(context: Context) -> None:
     """Change the list if that is our job, and tell the others. Runs in each sweep and after each status."""
     if not context.takes_part_in_voting or context.view.awaiting_failover:
         return
-    if selection.is_in_charge(context):
+    if selection.is_coordinator(context):
         while _take_step(context, selection.wanted_group(context)):
             pass
     _announce(context)
@@ -78,7 +78,7 @@ def reset(context: Context) -> None:
     """CLUSTER RESET: the list belongs to the cluster that we leave."""
     view = context.view
     view.voters, view.ballot, view.forgotten_voters = FIRST_LIST, NO_TERM, frozenset()
-    context.voter_change = ListChange()
+    context.voter_change = Reconfiguration()
 
 
 # Changing the list
@@ -88,7 +88,7 @@ def _take_step(context: Context, wanted: Group) -> bool:
     """Returns whether there was a step to take."""
 
     def is_confirmed(holding: VoterList | None) -> bool:
-        return _is_enough(context, _supporters(context, holding))
+        return _has_quorum(context, _supporters(context, holding))
 
     view = context.view
     if step := next_step(context, context.voter_change, view.ballot, view.voters, wanted, is_confirmed):
@@ -98,7 +98,7 @@ def _take_step(context: Context, wanted: Group) -> bool:
 
 def next_step(
     context: Context,
-    change: ListChange,
+    change: Reconfiguration,
     ballot: Ballot,
     voters: VoterList,
     wanted: Group,
@@ -133,7 +133,7 @@ def _supporters(context: Context, holding: VoterList | None) -> set[str]:
     }
 
 
-def _is_enough(context: Context, supporters: AbstractSet[str]) -> bool:
+def _has_quorum(context: Context, supporters: AbstractSet[str]) -> bool:
     """In each group, we need a majority, or all voters that an operator has not forgotten."""
     view = context.view
     gone = view.forgotten_voters - view.nodes.keys()
@@ -145,14 +145,14 @@ def _is_enough(context: Context, supporters: AbstractSet[str]) -> bool:
 def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:
     if ballot > context.view.ballot:
         context.view.ballot = ballot
-        give_way(context, context.voter_change)
+        back_off(context, context.voter_change)
         context.persist(fsync=True)
     if voters.version > context.view.voters.version:
         _adopt(context, voters)
 
 
-def give_way(context: Context, change: ListChange) -> None:
-    change.next_ballot_ms = context.now_ms + PATIENCE_MS + context.rng.randrange(PATIENCE_MS)
+def back_off(context: Context, change: Reconfiguration) -> None:
+    change.next_ballot_ms = context.now_ms + BACKOFF_MS + context.rng.randrange(BACKOFF_MS)
 
 
 def _adopt(context: Context, voters: VoterList) -> None:

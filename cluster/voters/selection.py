@@ -6,17 +6,17 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.state.voter_list import PRIMARIES, Group
 
-FEWEST_VOTERS = 3
+MIN_VOTERS = 3
 """Fewer voters survive no failure."""
 
 
 def is_small(view: ClusterView) -> bool:
     """Whether there are too few shards. Two nodes of one shard can have slots while a failover spreads."""
     shards = {node.shard_id or node.id for node in view.nodes.values() if node.owns_slots}
-    return len(shards) < FEWEST_VOTERS
+    return len(shards) < MIN_VOTERS
 
 
-def is_in_charge(context: Context) -> bool:
+def is_coordinator(context: Context) -> bool:
     """Whether we have the smallest id among the working primaries that take part."""
     me = context.myself
     return me.owns_slots and not any(
@@ -30,7 +30,7 @@ def wanted_group(context: Context) -> Group:
     view = context.view
     current = view.voters.groups[-1]
     nodes = _all_nodes(view, current) if _should_all_vote(context, current) else []
-    is_enough = len(nodes) >= FEWEST_VOTERS
+    is_enough = len(nodes) >= MIN_VOTERS
     if not is_enough:
         nodes = [node for node in view.nodes.values() if node.owns_slots]
     if view.spec is not None and (spread := _over_zones(view, nodes, current)) != nodes:
@@ -56,9 +56,9 @@ def _over_zones(view: ClusterView, usual: list[Node], current: Group) -> list[No
     for node in sorted(view.nodes.values(), key=rank):
         takes_part = node.is_myself or (node.voter_status and node.is_working)
         is_able = takes_part or (node.id in current and not node.has_timed_out)
-        if len(zones) < FEWEST_VOTERS and node.zone and is_able and not _is_leaving(view, node):
+        if len(zones) < MIN_VOTERS and node.zone and is_able and not _is_leaving(view, node):
             zones.setdefault(node.zone, [node])
-    if len(zones) < FEWEST_VOTERS:
+    if len(zones) < MIN_VOTERS:
         return usual
     *smaller, largest = sorted(zones.values(), key=len)
     others = [node for zone in smaller for node in zone]
@@ -101,10 +101,10 @@ def _all_nodes(view: ClusterView, current: Group) -> list[Node]:
         or (node.voter_status and (node.is_working or node.owns_slots))
     ]
     if view.spec is not None:
-        nodes = _without_spares(view, nodes, current, max(view.spec.layout.nodes, FEWEST_VOTERS))
+        nodes = _without_spares(view, nodes, current, max(view.spec.layout.nodes, MIN_VOTERS))
     going = [node for node in nodes if (_is_lost(node) or _is_leaving(view, node)) and not node.owns_slots]
     going.sort(key=lambda node: (not _is_lost(node), node.id))
-    return [node for node in nodes if node not in going[: max(len(nodes) - FEWEST_VOTERS, 0)]]
+    return [node for node in nodes if node not in going[: max(len(nodes) - MIN_VOTERS, 0)]]
 
 
 def _is_lost(node: Node) -> bool:

@@ -12,7 +12,7 @@ from shoal.cluster.layout.planning.planner import plan
 from shoal.cluster.plans import even_ranges
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.state.layout_status import Action, Status
+from shoal.cluster.state.layout_status import Action, NodeStatus
 
 TRIALS = 150
 
@@ -30,7 +30,7 @@ class Model:
 
     def _group(self, nodes: list[str], slots: int) -> Group:
         head, *others = (
-            Member(node, Status(nodes[0], node[-1], has_copy=True, may_move=node not in self.pinned))
+            Member(node, NodeStatus(nodes[0], node[-1], has_copy=True, may_move=node not in self.pinned))
             for node in nodes
         )
         return Group(head.id, slots, head, tuple(sorted(others)))
@@ -70,7 +70,7 @@ def test_the_steps_end_and_leave_enough_copies():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("means", ["a spare", "a replacement", "a second replica", "the directive"])
-def test_any_seating_in_three_even_zones_is_spread(means):
+def test_any_placement_in_three_even_zones_is_spread(means):
     for rng in map(Random, range(TRIALS)):
         layout = Layout(rng.randint(2, 7), 2 if means == "a second replica" else 1)
         zones = list("abc" * 8)[: layout.nodes + (means == "a spare")]

@@ -447,7 +447,7 @@ def change_voters_in_one_step(patch: MonkeyPatch) -> None:
 
 @small_cluster_bug("need not overlap", fault="isolation", operation="change_spare")
 def change_voters_without_a_majority(patch: MonkeyPatch) -> None:
-    patch.setattr(reconfiguration, "_is_enough", lambda context, supporters: True)
+    patch.setattr(reconfiguration, "_has_quorum", lambda context, supporters: True)
 
 
 @small_cluster_bug("reported the voters", fault="power_failure")

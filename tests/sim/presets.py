@@ -6,7 +6,7 @@ from functools import cache
 from random import Random
 
 from tests.sim.absences.trial import Absence
-from tests.sim.layout_runs import trial as founding
+from tests.sim.layout_runs import trial as bootstrap
 from tests.sim.migration import trial as migration
 from tests.sim.plain import trial as plain
 
@@ -26,7 +26,7 @@ def _migration(seed: int, fault: str, is_durable: bool) -> migration.Trial:
 
 
 PRESETS = {
-    "founding": lambda seed, only, is_durable: founding.Trial(seed),
+    "bootstrap": lambda seed, only, is_durable: bootstrap.Trial(seed),
     "migration": _migration,
     "absence": lambda seed, only, is_durable: Absence.at_random(seed),
     "episodes": lambda seed, only, is_durable: plain.Trial(seed, only),

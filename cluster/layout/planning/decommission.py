@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.inventory import SILENT, Group, Inventory, Member
+from shoal.cluster.layout.inventory import NO_STATUS, Group, Inventory, Member
 from shoal.cluster.state.layout_status import Action, Step
 
 
@@ -31,7 +31,7 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | st
 
 def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: bool) -> Step | str:
     primary = group.primary
-    if (node is primary or primary.status is SILENT) and inventory.why_unsettled:
+    if (node is primary or primary.status is NO_STATUS) and inventory.why_unsettled:
         return inventory.why_unsettled
     if node is primary and group.slots:
         return _hand_over(group)
@@ -43,9 +43,9 @@ def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: boo
     if node is primary and node.is_lost and (short := _short_shard(inventory, node)):
         return f"{node.id} stays until the shard of {short.primary.id} is complete"
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
-        return f"{primary.id} {primary.status.why_unfit}"
+        return f"{primary.id} {primary.status.why_ineligible}"
     copies = group.in_sync if is_drained else group.copies
-    wanted = inventory.layout.replicas + (not (primary.stays or is_drained))
+    wanted = inventory.layout.replicas + (not (primary.is_active or is_drained))
     if node.is_displaced:
         wanted = min(wanted, 1)  # it holds no copy, and may hold up the drain that frees more nodes
     if group.has_data and len(copies) < wanted:
@@ -55,7 +55,7 @@ def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: boo
             ", so start that node or send CLUSTER FORGET" if node.is_lost and not inventory.has_record else ""
         )
         return f"{primary.id} confirms no write without {node.id}{advice}"
-    if node.holds_majority:
+    if node.is_needed_for_quorum:
         return f"{node.id} stays, because there are too few other voters"
     return Step(Action.FORGET, other=node.id)
 
@@ -69,8 +69,8 @@ def _short_shard(inventory: Inventory, lost: Member) -> Group | None:
 
 def _hand_over(shard: Group) -> Step | str:
     primary = shard.primary
-    if not primary.is_fit:
-        return f"{primary.id} {primary.status.why_unfit}"
+    if not primary.is_eligible:
+        return f"{primary.id} {primary.status.why_ineligible}"
     for replica in shard.copies:
         if replica.is_idle and replica.status.may_lead:
             return Step(Action.HAND_OVER, primary.id, replica.id)

@@ -15,7 +15,7 @@ from shoal.cluster.state.layout_status import Action, Step
 def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
     """The shard with the fewest nodes comes first. One that is drained replaces only lost nodes."""
     size = 1 + inventory.layout.replicas
-    counts = {shard: len(shard.seated) for shard in inventory.groups if shard.has_data}
+    counts = {shard: len(shard.active_members) for shard in inventory.groups if shard.has_data}
     counts |= {shard: 1 + len(shard.replicas) for shard in draining}
     for shard in sorted(counts, key=counts.__getitem__):
         able = sum(node.id not in inventory.unsaved for node in shard.replicas)
@@ -27,7 +27,7 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | st
             yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
         elif group is None:
             yield Step(Action.RELEASE, extras(inventory)[0].id)
-        elif len(group.seated) < size:
+        elif len(group.active_members) < size:
             yield _fill_seat(inventory, group) or f"the shard of {group.primary.id} needs another node"
 
 
@@ -36,7 +36,7 @@ def next_shard(inventory: Inventory) -> Group | None:
     zones = Counter(shard.primary.status.zone for shard in inventory.shards)
 
     def rank(group: Group) -> tuple[bool, int, int]:
-        return not group.primary.status.is_busy, -len(group.seated), zones[group.primary.status.zone]
+        return not group.primary.status.is_busy, -len(group.active_members), zones[group.primary.status.zone]
 
     return min(_free_groups(inventory), key=rank, default=None) if _wants_shard(inventory) else None
 
@@ -47,8 +47,8 @@ def _wants_shard(inventory: Inventory) -> bool:
 
 def _fill_seat(inventory: Inventory, group: Group) -> Step | str | None:
     """Returns None if there is no node for it."""
-    if not group.primary.is_fit:
-        return f"{group.primary.id} {group.primary.status.why_unfit}"
+    if not group.primary.is_eligible:
+        return f"{group.primary.id} {group.primary.status.why_ineligible}"
     if group.primary.status.working_replicas > len(group.others):
         return f"{group.primary.id} has a replica that this node has yet to hear from"
     for action, nodes in ((Action.REPLICATE, spares(inventory)), (Action.RELEASE, extras(inventory))):
@@ -62,11 +62,11 @@ def _choose(inventory: Inventory, group: Group, candidates: Sequence[Member]) ->
 
     That is the zone with the most nodes among the candidates and in the shards that have an empty seat.
     """
-    own = Counter(member.status.zone for member in group.seated)
+    own = Counter(member.status.zone for member in group.active_members)
     crowd = Counter(node.status.zone for node in candidates)
     for shard in inventory.shards:
-        if len(shard.seated) <= inventory.layout.replicas:
-            crowd.update(member.status.zone for member in shard.seated)
+        if len(shard.active_members) <= inventory.layout.replicas:
+            crowd.update(member.status.zone for member in shard.active_members)
     return min(candidates, key=lambda node: (own[node.status.zone], -crowd[node.status.zone]))
 
 
@@ -75,7 +75,7 @@ def _free_groups(inventory: Inventory) -> list[Group]:
     return [
         group
         for group in inventory.groups
-        if not group.slots and group.primary.stays and group.primary.is_fit
+        if not group.slots and group.primary.is_active and group.primary.is_eligible
         if group.primary.status.is_busy or not group.primary.status.has_stray_keys
     ]
 
@@ -93,15 +93,20 @@ def extras(inventory: Inventory) -> list[Member]:
 
     A busy shard keeps its replicas, unless a durable one confirms nothing: a migration may wait for that.
     """
-    nodes = [node for group in _free_groups(inventory) if group.primary.is_idle for node in group.seated[1:]]
+    nodes = [
+        node
+        for group in _free_groups(inventory)
+        if group.primary.is_idle
+        for node in group.active_members[1:]
+    ]
     groups = (group for group in inventory.groups if group.has_data)
     is_urgent = any(len(group.replicas) < inventory.durable_replicas for group in groups)
 
     def is_free(node: Member) -> bool:
-        return node.is_fit if is_urgent else node.is_idle
+        return node.is_eligible if is_urgent else node.is_idle
 
     for shard in inventory.shards:
-        if is_free(shard.primary) and shard.primary.stays:
+        if is_free(shard.primary) and shard.primary.is_active:
             beyond = _zone_by_zone(shard)[inventory.layout.replicas :]
             nodes += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
     return list(filter(is_free, nodes))
@@ -118,5 +123,5 @@ def _zone_by_zone(shard: Group) -> list[Member]:
 
 def _count_free_nodes(inventory: Inventory) -> int:
     """The replicas of an idle group are among the extras."""
-    sizes = [1 if group.primary.is_idle else len(group.seated) for group in _free_groups(inventory)]
+    sizes = [1 if group.primary.is_idle else len(group.active_members) for group in _free_groups(inventory)]
     return sum(sizes) + len(extras(inventory))

@@ -105,10 +105,10 @@ def _why_unsafe(target: Group) -> str:
 
 def _why_unready(inventory: Inventory, group: Group) -> str:
     primary = group.primary
-    if not primary.is_fit:
-        return f"{primary.id} {primary.status.why_unfit}"
+    if not primary.is_eligible:
+        return f"{primary.id} {primary.status.why_ineligible}"
     if late := [replica for replica in group.replicas if not replica.status.has_copy]:
-        return f"{late[0].id} {late[0].status.why_unfit or 'is not in sync yet'}"
+        return f"{late[0].id} {late[0].status.why_ineligible or 'is not in sync yet'}"
     if not group.slots and len(group.copies) < inventory.layout.replicas:
         return f"the shard of {primary.id} needs another node"
     misses_member = any(node.is_lost and group.relies_on(node) for node in group.others)

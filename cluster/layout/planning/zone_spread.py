@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from shoal.cluster.layout.inventory import Group, Inventory, Member
 from shoal.cluster.layout.planning import placement
 from shoal.cluster.state.layout_status import Action, Step
-from shoal.cluster.voters.selection import FEWEST_VOTERS
+from shoal.cluster.voters.selection import MIN_VOTERS
 
 Targets = dict[str, Group]
 """For each zone, the shard that a spare from there should join. The shortest paths come first."""
@@ -41,18 +41,20 @@ def replica_steps(inventory: Inventory) -> Iterator[Step]:
     size = 1 + inventory.layout.replicas
     if size == 1 or not _is_at_rest(inventory):
         return
-    short = [shard for shard in inventory.shards if len(shard.seated) < size]
-    full = [shard for shard in inventory.shards if len(shard.seated) >= size and _is_steady(shard)]
+    short = [shard for shard in inventory.shards if len(shard.active_members) < size]
+    full = [shard for shard in inventory.shards if len(shard.active_members) >= size and _is_steady(shard)]
     spares = placement.spares(inventory)
-    free_count = len(spares) + sum(max(len(shard.seated) - size, 0) for shard in inventory.shards)
+    free_count = len(spares) + sum(max(len(shard.active_members) - size, 0) for shard in inventory.shards)
     if short and not (free_count == len(short) == 1 and _can_wait(inventory, short[0])):
         return
-    free = spares + [node for shard in full if len(shard.seated) > size for node in _releasable(shard)]
-    zones = sorted(_zones([*spares, *(node for shard in full for node in shard.seated)]))
+    free = spares + [
+        node for shard in full if len(shard.active_members) > size for node in _releasable(shard)
+    ]
+    zones = sorted(_zones([*spares, *(node for shard in full for node in shard.active_members)]))
     cores = {shard: _core(shard, size) for shard in full}
     goals = [{zone: shard for shard, core in cores.items() for zone in _better_zones(core, zones)}]
     for shard in short:
-        counts = _zones(shard.seated)
+        counts = _zones(shard.active_members)
         goals += [{zone: shard for zone in zones if counts[zone] == count} for count in range(size)]
     for goal in goals:
         for zone, shard in _with_detours(goal, cores, zones).items():
@@ -62,20 +64,22 @@ def replica_steps(inventory: Inventory) -> Iterator[Step]:
     for shard in full:
         if not free_count:
             yield from _begin_exchange(inventory, shard, cores, zones)
-        elif len(shard.seated) > size:
+        elif len(shard.active_members) > size:
             yield from _thin_out(inventory, shard)
 
 
 def _is_steady(shard: Group) -> bool:
     """A replica that loads its first copy is unfit, but we know its zone."""
     primary = shard.primary
-    knows_all = primary.status.working_replicas <= len(shard.others) and "" not in _zones(shard.seated)
-    return primary.is_idle and primary.stays and knows_all
+    knows_all = primary.status.working_replicas <= len(shard.others) and "" not in _zones(
+        shard.active_members
+    )
+    return primary.is_idle and primary.is_active and knows_all
 
 
 def _can_wait(inventory: Inventory, shard: Group) -> bool:
     """Whether it lacks only one node, and takes writes without that."""
-    lacks_one = len(shard.seated) == inventory.layout.replicas
+    lacks_one = len(shard.active_members) == inventory.layout.replicas
     return lacks_one and _is_steady(shard) and len(shard.replicas) >= inventory.durable_replicas
 
 
@@ -87,14 +91,14 @@ def _most_crowded(members: Sequence[Member]) -> list[Member]:
 
 
 def _releasable(shard: Group) -> list[Member]:
-    if shard.copies != shard.seated[1:] or not all(node.is_idle for node in shard.copies):
+    if shard.copies != shard.active_members[1:] or not all(node.is_idle for node in shard.copies):
         return []
-    return [node for node in _most_crowded(shard.seated) if not shard.relies_on(node)]
+    return [node for node in _most_crowded(shard.active_members) if not shard.relies_on(node)]
 
 
 def _core(shard: Group, size: int) -> list[Member]:
     """The shard without its extra replicas."""
-    members = shard.seated
+    members = shard.active_members
     while len(members) > size and (crowded := _most_crowded(members)):
         members.remove(crowded[-1])
     return members
@@ -124,17 +128,17 @@ def _begin_exchange(
 ) -> Iterator[Step]:
     """The replica's zone must have more of the shard than any other, so that no successor is worse."""
     needed = max(inventory.durable_replicas, 0 if inventory.allows_data_loss else 1)
-    goal = dict.fromkeys(_better_zones(shard.seated, zones), shard)
+    goal = dict.fromkeys(_better_zones(shard.active_members, zones), shard)
     if goal and len(shard.copies) > needed:
         others = {other: core for other, core in cores.items() if other is not shard}
-        (zone, most), *rest = _zones(shard.seated).most_common()
+        (zone, most), *rest = _zones(shard.active_members).most_common()
         if all(count < most for _, count in rest) and zone in _with_detours(goal, others, zones):
             yield from (Step(Action.RELEASE, n.id) for n in _releasable(shard) if n.status.zone == zone)
 
 
 def _thin_out(inventory: Inventory, shard: Group) -> Iterator[Step]:
     """A zone that can confirm writes alone leaves no takeover quorum behind."""
-    counts = _zones(shard.seated)
+    counts = _zones(shard.active_members)
     if len(counts) * inventory.durable_replicas > inventory.layout.replicas:
         for node in _releasable(shard):
             if counts[node.status.zone] > inventory.durable_replicas:
@@ -148,9 +152,11 @@ def primary_steps(inventory: Inventory) -> Iterator[Step]:
     """A path may lead through several zones. Its last handover comes first, and makes room for the next."""
     shards = inventory.shards
     nodes = [node for shard in shards for node in (shard.primary, *shard.replicas)]
-    if min(len(shards), len(_zones(nodes))) < FEWEST_VOTERS or not _is_at_rest(inventory):
+    if min(len(shards), len(_zones(nodes))) < MIN_VOTERS or not _is_at_rest(inventory):
         return
-    if not all(node.is_idle and node.stays for node in nodes) or any(s.copies != s.replicas for s in shards):
+    if not all(node.is_idle and node.is_active for node in nodes) or any(
+        s.copies != s.replicas for s in shards
+    ):
         return
     counts = _zones(shard.primary for shard in shards)
     queue = [zone for zone, count in counts.items() if 2 * count >= len(shards)]

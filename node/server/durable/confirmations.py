@@ -142,7 +142,7 @@ class Confirmations(Tally):
     def marker_to_record(self, state: TermState) -> Marker | None:
         """The first marker with the current term and members, once it has as many copies as a write needs.
 
-        The record bars every node that lacks it. So other replicas count only in place of failed members.
+        The record fences every node that lacks it. So other replicas count only in place of failed members.
         """
         marker, nodes, at = self._marker, self._view.nodes, self._members_changed_at
         if marker is None or self._view.spec is None or marker.term != state.leading:

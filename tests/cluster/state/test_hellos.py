@@ -8,21 +8,21 @@ from random import Random
 import pytest
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.bootstrap_plans import Plan, Promises, Seat
+from shoal.cluster.state.bootstrap_plans import BootstrapPlan, Endpoint, Promises
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.seeking import Hello, Standing
-from shoal.cluster.state.spec import Notice, Spec
+from shoal.cluster.state.seeking import Hello, Phase
+from shoal.cluster.state.spec import Spec, SpecNotice
 
 A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
 SPEC = Spec(Term(2, A), "c" * 40, LAYOUT)
-PLAN = Plan(Term(2, A), "c" * 40, LAYOUT, (Seat(A, "::1", 1, 2, 0), Seat(B, "host.example", 3, 4, 5)))
+PLAN = BootstrapPlan(
+    Term(2, A), "c" * 40, LAYOUT, (Endpoint(A, "::1", 1, 2, 0), Endpoint(B, "host.example", 3, 4, 5))
+)
 ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises(Term(3, B), (PLAN, PLAN))
 MESSAGES = [
-    Hello(
-        Standing.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")
-    ),
-    Hello(Standing.MEMBER, SPEC, None, "", True, None, Promises(), None, ""),
-    Notice(B, SPEC, A),
+    Hello(Phase.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")),
+    Hello(Phase.MEMBER, SPEC, None, "", True, None, Promises(), None, ""),
+    SpecNotice(B, SPEC, A),
 ]
 
 

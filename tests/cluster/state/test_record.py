@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
 from shoal.cluster.state.handoff_records import Handoff, Stage
-from shoal.cluster.state.layout_status import Status
+from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, Watermark, floor_at, parse_record
-from shoal.cluster.state.spec import Notice, Spec
+from shoal.cluster.state.spec import Spec, SpecNotice
 from shoal.cluster.state.voter_list import FIRST_LIST, VoterList
 
 A, B = "a" * 40, "b" * 40
@@ -105,15 +105,15 @@ def test_other_damage_raises_only_value_error():
 
 
 def test_a_notice_begins_like_one_of_shoal_0_3():
-    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), Notice(B, Spec(TERM, B, Layout(3, 1)), A)
-    assert Notice.decode(released) == notice._replace(shard="")
+    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), SpecNotice(B, Spec(TERM, B, Layout(3, 1)), A)
+    assert SpecNotice.decode(released) == notice._replace(shard="")
     assert notice.encode().startswith(released + b" ")
-    assert Notice.decode(notice.encode()) == notice
+    assert SpecNotice.decode(notice.encode()) == notice
 
 
 def test_a_status_begins_like_one_of_shoal_0_3():
     released = f"\nzone\n\n\n{A}\n5461\n1\n0\n0\n0\n1\n1\n0\n1".encode()
-    status = Status("", "zone", "", "", A, 5461, 1, is_paused=True, keeps=f"{A} {B}")
-    assert Status.decode(released) == status._replace(keeps="")
+    status = NodeStatus("", "zone", "", "", A, 5461, 1, is_paused=True, keeps=f"{A} {B}")
+    assert NodeStatus.decode(released) == status._replace(keeps="")
     assert status.encode().startswith(released + b"\n")
-    assert Status.decode(status.encode()) == Status.decode(status.encode() + b"\nmore") == status
+    assert NodeStatus.decode(status.encode()) == NodeStatus.decode(status.encode() + b"\nmore") == status

@@ -19,14 +19,14 @@ from tests.sim.layout_runs.trial import Trial
 @bug(
     "two clusters", trial=lambda seed: next(each for each in map(Trial, count(20 * seed)) if each.scales_out)
 )
-def found_by_a_majority(patch: MonkeyPatch) -> None:
-    silent = bootstrap._silent
+def bootstrap_by_a_majority(patch: MonkeyPatch) -> None:
+    silent = bootstrap._unreachable_addresses
 
     def unless_most_answer(context, expected):
         has_majority = 2 * len(discovery.peers(context)) > len(expected)
         return iter(()) if has_majority else silent(context, expected)
 
-    patch.setattr(bootstrap, "_silent", unless_most_answer)
+    patch.setattr(bootstrap, "_unreachable_addresses", unless_most_answer)
 
 
 def forget_promises_at_restart(patch: MonkeyPatch) -> None:
@@ -46,15 +46,15 @@ def ignore_earlier_plans(patch: MonkeyPatch) -> None:
     repl_diskless_sync=True,
 )
 def forget_before_the_sync(patch: MonkeyPatch) -> None:
-    patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.stays]))
+    patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.is_active]))
 
 
 @bug("too few copies", feature="layout durable", story="slow_replica", cluster_layout=Layout(1, 2))
 def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
-    patch.setattr(detach, "has_left", lambda *arguments: True)
+    patch.setattr(detach, "is_detached", lambda *arguments: True)
 
 
 @bug("too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1))
-def bar_no_node(patch: MonkeyPatch) -> None:
-    patch.setattr(terms, "_is_barred", lambda context, state: False)
+def fence_no_node(patch: MonkeyPatch) -> None:
+    patch.setattr(terms, "_is_fenced", lambda context, state: False)
     patch.setattr(terms, "_doubts_files", lambda context, state: False)

@@ -39,7 +39,7 @@ def test_the_log_names_no_obstacle_that_is_gone_a_moment_after_the_start():
     assert reasons == {"cluster-layout 3 0 needs 3 nodes, and the seeds lead to 2."}
 
 
-def test_a_founded_cluster_rests_and_asks_no_name_server():
+def test_a_bootstrapped_cluster_rests_and_asks_no_name_server():
     fleet = Fleet(0, 4, Layout(1, 2)).form()
     fleet.run_until(lambda: all(node.cluster.machine.is_calm for node in fleet.nodes), "the nodes rest")
     fleet.run(1000)
@@ -105,7 +105,7 @@ def test_a_hosts_file_may_give_each_machine_a_loopback_address_for_its_own_name(
     assert {peer.ip for node in nodes for peer in node.view.nodes.values()} == set(fleet.hosts())
 
 
-def test_a_node_that_is_down_at_a_loopback_address_stops_a_founding():
+def test_a_node_that_is_down_at_a_loopback_address_stops_a_bootstrap():
     fleet = named_fleet("127.0.1", Layout(1, 1))
     fleet.add().kill()
     assert_waits(fleet, [fleet.add(), fleet.add()], "there is no answer from 127.0.1.1")
@@ -124,7 +124,7 @@ def test_a_plan_has_the_new_address_of_a_proposer_that_has_moved():
     for node in fleet.nodes:
         fleet.restart(node, moves=True, cluster_layout=Layout(2, 0))
     fleet.run_until(lambda: fleet.nodes[0].view.promises.plans, "a plan is promised", every_ms=1)
-    assert {seat.ip for seat in fleet.nodes[0].view.promises.plans[0].seats} == set(fleet.hosts())
+    assert {seat.ip for seat in fleet.nodes[0].view.promises.plans[0].nodes} == set(fleet.hosts())
 
 
 # Obstacles
@@ -137,7 +137,7 @@ def test_too_few_nodes_wait_for_the_rest():
     assert fleet.form().shape() == [1, 1, 1]
 
 
-def test_a_name_that_does_not_resolve_yet_delays_the_founding():
+def test_a_name_that_does_not_resolve_yet_delays_the_bootstrap():
     fleet = Fleet(0, 2, Layout(1, 1))
     resolve, fleet.resolve = fleet.resolve, lambda node, name: ()
     assert_waits(fleet, fleet.nodes, "the seed shoal does not resolve")
@@ -145,7 +145,7 @@ def test_a_name_that_does_not_resolve_yet_delays_the_founding():
     fleet.form()
 
 
-def test_neither_side_of_a_partition_founds_a_cluster():
+def test_neither_side_of_a_partition_bootstraps_a_cluster():
     fleet = Fleet(0, 5, Layout(1, 1))
     fleet.network.cut(fleet.hosts()[:3], fleet.hosts()[3:])
     assert_waits(fleet, fleet.nodes, "there is no answer from 10.1.0.")
@@ -161,7 +161,7 @@ def test_nodes_with_different_layouts_wait():
     assert fleet.form().shape() == [1, 1, 1]
 
 
-def test_a_cluster_without_a_layout_keeps_empty_nodes_from_founding_another():
+def test_a_cluster_without_a_layout_keeps_empty_nodes_from_bootstrapping_another():
     fleet = Fleet(0, 0, Layout(1, 1))
     old = fleet.add(cluster_seeds=(), cluster_layout=None)
     fleet.ask(old, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -208,7 +208,7 @@ def check_that_a_stopped_founder_is_awaited() -> None:
     fleet.form()
 
 
-def test_a_node_that_may_have_founded_the_cluster_is_awaited():
+def test_a_node_that_may_have_bootstrapped_the_cluster_is_awaited():
     check_that_a_stopped_founder_is_awaited()
 
 
@@ -239,9 +239,9 @@ def test_a_reset_drops_the_promise_to_a_founder_that_is_gone_for_good():
 
 
 @pytest.mark.parametrize("seed", range(len(LAYOUTS)))
-def test_one_cluster_is_founded_among_faults(seed):
+def test_one_cluster_is_bootstrapped_among_faults(seed):
     Trial(seed).run()
 
 
-def test_a_founding_by_a_majority_is_found():
-    assert is_found("found_by_a_majority")
+def test_a_bootstrap_by_a_majority_is_found():
+    assert is_found("bootstrap_by_a_majority")

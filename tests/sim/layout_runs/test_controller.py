@@ -318,7 +318,7 @@ def test_the_layout_is_kept_among_faults(seed):
     assert not Settings(features=("all",)).run(seed).problem
 
 
-@pytest.mark.parametrize("bug", ["delete_a_copy_before_leaving", "bar_no_node"])
+@pytest.mark.parametrize("bug", ["delete_a_copy_before_leaving", "fence_no_node"])
 def test_a_needed_copy_that_goes_is_found(bug):
     assert is_found(bug)
 

@@ -1,4 +1,4 @@
-"""The cluster record bars outdated nodes, and no step of the layout takes away a copy that is needed."""
+"""The cluster record fences outdated nodes, and no step of the layout takes away a copy that is needed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from shoal.cluster.durable import terms
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_records import Stage
-from shoal.cluster.state.spec import Notice
+from shoal.cluster.state.spec import SpecNotice
 from shoal.cluster.voters import keepers
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_controller import LONG_MS, obstacle, replica_of, three_shards
@@ -54,7 +54,7 @@ def test_a_durable_shard_takes_a_spare(layout, role):
 @pytest.mark.parametrize("has_rule", [True, False])
 def test_a_replaced_node_does_not_take_over(monkeypatch, has_rule):
     if not has_rule:
-        monkeypatch.setattr(terms, "_is_barred", lambda context, state: False)
+        monkeypatch.setattr(terms, "_is_fenced", lambda context, state: False)
         monkeypatch.setattr(terms, "_doubts_files", lambda context, state: False)  # it would save this write
     fleet = three_shards(1, **DURABLE)
     primary = fleet.owner_of(0)
@@ -150,7 +150,7 @@ def test_a_replica_keeps_its_copy_while_its_sibling_lags(directives):
     assert (final_value(fleet), fleet.shape()) == ("newer", [2, 2])
 
 
-def test_a_dismissal_is_undone_if_the_sibling_fails():
+def test_detaching_is_undone_if_the_sibling_fails():
     fleet, primary, sibling, extra = extra_replica(**DURABLE)
     fleet.network.cut([sibling.host], [primary.host], PORT)
     fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "no")
@@ -301,7 +301,7 @@ def test_the_record_drops_a_shard_that_has_ended():
 
 
 def test_among_older_nodes_a_needed_member_waits_for_a_sign_or_an_operator(monkeypatch):
-    monkeypatch.setattr(Notice, "encode", lambda notice: f"{notice.receiver} {notice.spec}".encode())
+    monkeypatch.setattr(SpecNotice, "encode", lambda notice: f"{notice.receiver} {notice.spec}".encode())
     fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_blacklist_ttl=3, **DURABLE)
     for number in range(7):
         fleet.add(cluster_announce_hostname=f"pod-{number}")

@@ -20,7 +20,7 @@ from tests.sim.nodes.node import Node
 LAYOUTS = (Layout(1, 2), Layout(3, 0), Layout(2, 1), Layout(3, 1), Layout(1, 1))
 FAULTS_MS = 15_000
 AFTERMATH_MS = 2500
-"""How long the faults go on after a founding."""
+"""How long the faults go on after a bootstrap."""
 QUIET_MS = 3000
 NOWHERE = "10.9.9.9"
 
@@ -83,15 +83,15 @@ class Trial:
     # Faults
 
     def _run_with_faults(self) -> None:
-        """A founding takes milliseconds, so faults are often timed to follow a promise or a new member."""
+        """A bootstrap takes milliseconds, so faults are often timed to follow a promise or a new member."""
         fleet, rng = self.fleet, self.rng
         faults = (self._stop, self._cut_power, self._wipe, self._isolate, self._split, self._pause)
         ends_ms, chance = fleet.scheduler.now + FAULTS_MS, rng.choice((0.05, 0.15, 0.4))
         while fleet.scheduler.now < ends_ms:
             self._has_progressed = None
             fleet.run(1)
-            if self._clusters and not self.counts["foundings among faults"]:
-                self.counts["foundings among faults"], ends_ms = 1, fleet.scheduler.now + AFTERMATH_MS
+            if self._clusters and not self.counts["bootstraps among faults"]:
+                self.counts["bootstraps among faults"], ends_ms = 1, fleet.scheduler.now + AFTERMATH_MS
             victim = self._has_progressed if self._has_progressed and rng.random() < chance else None
             if victim is None and rng.random() < chance / 400:
                 victim = rng.choice(fleet.nodes)
