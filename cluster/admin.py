@@ -32,6 +32,7 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.layout import controller, join, rejoin
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import gossip, links, newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
@@ -48,7 +49,7 @@ _OK = AnswerAdmin()
 _TAKEOVER = Failover(FailoverMode.TAKEOVER)
 
 
-def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
+def handle(context: LayoutContext, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing."""
     try:
         if isinstance(request, ReplacePrimary):
@@ -61,7 +62,7 @@ def handle(context: Context, request: AdminRequest) -> AnswerAdmin:
     return _OK if text == _OK.text else AnswerAdmin(text)
 
 
-def _execute(context: Context, request: AdminRequest) -> str:
+def _execute(context: LayoutContext, request: AdminRequest) -> str:
     if context.view.spares_replicas and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(RESTARTED_EMPTY)
     match request:
@@ -148,7 +149,7 @@ def _known_node(context: Context, node_id: str) -> Node:
     return node
 
 
-def _reset(context: Context, *, hard: bool) -> None:
+def _reset(context: LayoutContext, *, hard: bool) -> None:
     """Leave the cluster and become a primary without slots.
 
     HARD also takes a new id and resets the epochs.
@@ -249,7 +250,7 @@ def _set_config_epoch(context: Context, epoch: int) -> None:
 # Failover
 
 
-def _failover(context: Context, mode: FailoverMode) -> None:
+def _failover(context: LayoutContext, mode: FailoverMode) -> None:
     primary = context.myself.primary
     if context.myself.is_primary:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")

@@ -68,7 +68,9 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
 )
-from shoal.cluster.layout import controller, discovery, join, readiness, rejoin, specs
+from shoal.cluster.layout import discovery, executor, join, readiness, rejoin, specs
+from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.membership import gossip, hostnames, links, newcomer
 from shoal.cluster.sentinel import quorums, reports, requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
@@ -76,7 +78,6 @@ from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, o
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.history import History
-from shoal.cluster.state.layout_status import LayoutPlan
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
@@ -107,7 +108,7 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
-        self._context = Context(view, settings, rng, dataset)
+        self._context = LayoutContext(view, settings, rng, dataset)
         self._context.data_shard = data_shard
         self._fresh = saved is None
         self._started = False
@@ -173,7 +174,7 @@ class ClusterMachine:
 
     @property
     def stays_aside(self) -> bool:
-        """Whether this node neither founds nor joins a cluster by itself."""
+        """Whether this node neither bootstraps nor joins a cluster by itself."""
         return bool(discovery.why_excluded(self._context))
 
     @property
@@ -326,7 +327,7 @@ class ClusterMachine:
             case LayoutRewritten(layout):
                 specs.on_rewritten(context, layout)
             case ExportEnded():
-                controller.on_export_ended(context, event)
+                executor.on_export_ended(context, event)
             case MarkerCopied(marker):
                 terms.record_copied(context, marker)
             case _:

@@ -7,6 +7,7 @@ are left. Each tick sends those that would fall due before the next. Timeouts ha
 from __future__ import annotations
 
 from shoal.cluster.layout import controller, join
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -18,12 +19,12 @@ TICKS_PER_TIMEOUT = 10
 """More than the heartbeats, which start when ticks fail to come."""
 
 
-def is_calm(context: Context) -> bool:
+def is_calm(context: LayoutContext) -> bool:
     """Whether no rule has periodic work. This scans all nodes."""
     view = context.view
     if has_own_work(context) or (view.size and not view.state_ok):
         return False
-    if context.discovery.calls or join.needs_seeds(context) or controller.has_work(context):
+    if context.discovery.connections or join.needs_seeds(context) or controller.has_work(context):
         return False
     for node in view.nodes.values():
         if node.orphaned_since_ms or not (node.is_myself or _is_well(node, context.now_ms)):

@@ -21,10 +21,10 @@ from shoal.cluster.failover import (
     resignation,
 )
 from shoal.cluster.layout import controller, join, readiness, specs
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import gossip, links, newcomer, pong_times, vacancies
 from shoal.cluster.sentinel import reports
 from shoal.cluster.slot_owners import handoffs
-from shoal.cluster.state.context import Context
 from shoal.cluster.voters import compaction, keepers, reconfiguration
 
 CRON_MS = 100
@@ -35,7 +35,7 @@ SWEEP_MS_PER_NODE = 10
 class Ticker:
     """Schedules and runs the periodic rules of one node."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: LayoutContext) -> None:
         self._context = context
         self.last_cron_ms = 0
         """When the cheap rules last ran, or 0."""
@@ -110,7 +110,7 @@ class Ticker:
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
             newcomer.advance(context)
-        if context.settings.seeds or context.discovery.calls or context.discovery.obstacle:
+        if context.settings.seeds or context.discovery.connections or context.discovery.obstacle:
             join.advance(context)
         specs.advance(context)
         keepers.follow_voters(context)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Member, Survey
-from shoal.cluster.state.layout_status import IS_BUSY
+from shoal.cluster.layout.planning.steps import IS_BUSY
 
 _FIELDS = "cluster_layout", "cluster_layout_state", "cluster_layout_step", "cluster_layout_obstacle"
 _STATES = {

@@ -1,10 +1,15 @@
-"""A cluster that keeps its own layout, with `cluster-seeds` and `cluster-layout`.
+"""A self-managing cluster: nodes with `cluster-seeds` and `cluster-layout` form, heal and resize it.
 
-- discovery.py, bootstrap.py, initial_topology.py, join.py: how empty nodes find or found their cluster.
-- rejoin.py: how a forgotten node comes back.
-- specs.py: the layout in force.
-- statuses.py, inventory.py: what the nodes know about each other.
-- planner.py, with placement.py, decommission.py, resharding.py and zone_spread.py: the next step. controller.py takes it.
-- recovery.py: the steps that give up data.
-- detach.py: how a replica leaves before its copy goes.
+Every node runs a controller that reconciles the cluster with its spec. Start with controller.py.
+
+- Desired state: specs.py replicates the layout.
+- Observe: health.py judges nodes, statuses.py exchanges reports, and observer.py builds an inventory.
+- Plan: `planning` turns the inventory into the next step. recovery.py plans the steps that lose data.
+- Apply: executor.py takes a step, once detach.py has made it safe to remove a replica.
+- Report: readiness.py holds up rolling updates, and eviction_warning.py warns before a shrink.
+
+Nodes find each other through their seeds (discovery.py, hello.py). They then create a cluster (bootstrap.py,
+initial_topology.py), enter one (join.py), or return to one that has forgotten them (rejoin.py).
+
+context.py has the state in memory. Values that nodes.conf stores or other protocols read are in `state`.
 """

@@ -1,43 +1,59 @@
-"""A replica leaves its shard first. Only then does it delete its copy, or is it forgotten.
+"""Detaches a replica from its shard, before it deletes its copy or is forgotten.
 
-How it arises: the planner sees that a shard has enough other replicas in sync.
-Why it matters: that is only a sign of life. One of them may have stalled a moment ago, and the replica that
-is to go may have the only copy of the latest writes.
-The rule: the primary dismisses the replica once its other replicas have reached the offset at which the step
-came up. In durable mode, it then takes it out of the members. The step waits for its word. A replica
-also waits for a marker without its name, which shows that the other members have all that it has confirmed.
+How it arises: the planner removes a replica, because it sees enough others in sync.
+Why it matters: "in sync" only means that their links were alive. One may have stalled a moment ago, so the
+replica that is being removed may be the only one with the latest writes.
+The rule: the primary detaches the replica once its other replicas have reached the offset at which the step
+was planned. In durable mode, it then removes the replica from the shard's membership. The step waits until no
+primary's status lists the replica. A durable replica also waits to see the new membership in its replication
+stream (a *marker* without its ID), which proves that the other members have all that it has confirmed.
 Why it ends: a replica that stays behind times out, and then the plan changes.
 """
 
 from __future__ import annotations
 
 from shoal.cluster.layout import statuses
+from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.membership import gossip
-from shoal.cluster.state.context import Context
-from shoal.cluster.state.layout_status import NodeStatus
+from shoal.cluster.state.view import Node
 
 
-def advance(context: Context, node_id: str) -> None:
-    """Runs in each sweep, with the node that the next step removes, or an empty string."""
-    me = context.myself
-    behind = [
-        node
-        for node in me.replicas
-        if node_id and node.id != node_id and node.replication_offset < context.controller.step_offset
-        if (status := statuses.of(context, node)) and status.has_copy
-    ]
-    for node in behind:
+def advance(context: LayoutContext, node_id: str) -> None:
+    """Detach the node that the next step removes, once our other replicas have caught up.
+
+    `node_id` is empty if no removal is planned. That attaches a detached replica again.
+    """
+    lagging = _lagging_replicas(context, besides=node_id) if node_id else []
+    for node in lagging:
         if not node.ping_sent_ms:
             gossip.send_ping(context, node)  # the reply has its offset
-    context.controller.dismissed = "" if behind or node_id == me.id else node_id
+    can_detach = not lagging and node_id != context.myself.id
+    context.controller.detached = node_id if can_detach else ""
     if context.terms is not None:
-        context.terms.dismissed = context.controller.dismissed
+        context.terms.detached = context.controller.detached
 
 
-def is_detached(context: Context, node_id: str, own: NodeStatus) -> bool:
-    view, me, marker = context.view, context.myself, context.terms.marker if context.terms else None
-    has_data = me.shard_primary.slot_count or view.handoffs or view.importing
-    if node_id == me.id and has_data and marker is not None and me.id in marker.ids:
+def _lagging_replicas(context: LayoutContext, besides: str) -> list[Node]:
+    """Return our replicas that count as in sync, but lack writes from before the step was planned."""
+    return [
+        node
+        for node in context.myself.replicas
+        if node.id != besides and node.replication_offset < context.controller.step_offset
+        if (status := statuses.current(context, node)) and status.has_copy
+    ]
+
+
+def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
+    """Whether no shard counts on the node's copy any more, so that the step may remove it."""
+    if node_id == context.myself.id and _is_durable_member(context):
         return False
-    known = (own, *(statuses.of(context, node) for node in view.others()))
-    return not any(status and node_id in status.keeps for status in known)
+    return not any(node_id in status.keeps for status in known.values())
+
+
+def _is_durable_member(context: LayoutContext) -> bool:
+    """Whether our last marker names this node as a member of a durable shard with data."""
+    me = context.myself
+    marker = context.terms.marker if context.terms else None
+    has_data = bool(me.shard_primary.slot_count or context.view.handoffs or context.view.importing)
+    return has_data and marker is not None and me.id in marker.ids

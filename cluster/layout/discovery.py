@@ -1,8 +1,8 @@
-"""Calls: how nodes that may not know each other exchange hellos.
+"""Peer discovery: resolves the seeds, and polls the nodes behind them with hellos.
 
-A seed is a name, and the name may lead to any number of nodes: late, only in part, or wrongly. So a node
-sends no MEET there. It opens a link that carries nothing but hellos, and each hello is answered with one. The
-rules in bootstrap.py and join.py choose the addresses, and act on the hellos.
+A seed is a DNS name, which may resolve to any number of nodes: late, only in part, or wrongly. So a node
+sends no MEET there, which could merge two clusters. It opens a link that carries nothing but hellos, and gets
+a hello in reply to each. bootstrap.py and join.py choose the addresses to poll, and act on the replies.
 """
 
 from __future__ import annotations
@@ -11,32 +11,35 @@ from collections.abc import Set as AbstractSet
 
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.events import HostnameResolved, LinkClosed
+from shoal.cluster.layout.context import LayoutContext, SeedConnection
+from shoal.cluster.layout.hello import Hello, Peer, Phase
 from shoal.cluster.membership import links, newcomer
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import Endpoint
-from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import bus_address, is_loopback
-from shoal.cluster.state.seeking import Call, Hello, Peer, Phase
 from shoal.cluster.state.view import ClusterView, Link
 
 MODULE_ID = int.from_bytes(b"ShoalSee")
 """Hellos travel as MODULE messages, which other servers ignore."""
-CALL, ANSWER = 0, 1
-REPEAT_MS = 500
-LEAD_MS = 5000
-"""How long an address counts after a name has stopped giving it. Some name servers give a part each time."""
+REQUEST = 0
+REPLY = 1
+POLL_INTERVAL_MS = 500
+ADDRESS_TTL_MS = 5000
+"""How long an address counts after it was last seen. Some DNS servers return another subset each time."""
 DIALS_PER_TICK = 4
-"""Most nodes find one with a smaller id in their first few calls, and need no more (see bootstrap.py)."""
+"""Most nodes find one with a smaller ID in their first few attempts, and need no more (see bootstrap.py)."""
 
 
 # This node's hello
 
 
 def is_alone(view: ClusterView) -> bool:
+    """Whether this node is in no cluster: it knows no other node, and has no slots."""
     return len(view.nodes) == 1 and not view.myself.slot_count
 
 
-def phase(context: Context) -> Phase:
+def phase(context: LayoutContext) -> Phase:
+    """Return how far this node is on its way into a cluster."""
     if why_excluded(context):
         return Phase.EXCLUDED
     if context.view.spec is None:
@@ -44,8 +47,10 @@ def phase(context: Context) -> Phase:
     return Phase.JOINING if is_alone(context.view) else Phase.MEMBER
 
 
-def why_excluded(context: Context) -> str:
-    view, settings = context.view, context.settings
+def why_excluded(context: LayoutContext) -> str:
+    """Explain why this node may not bootstrap, join, or admit other nodes by itself. Empty if it may."""
+    view = context.view
+    settings = context.settings
     if not is_alone(view):
         if view.spec is None:
             return "it is in a cluster that has no cluster-layout"
@@ -57,138 +62,177 @@ def why_excluded(context: Context) -> str:
     return newcomer.what_it_would_lose(context)
 
 
-def own_hello(context: Context) -> Hello:
-    state, ours = context.discovery, phase(context)
-    is_resolved = ours is Phase.EMPTY and not unresolved(context)
+def own_hello(context: LayoutContext) -> Hello:
+    own_phase = phase(context)
+    shares_addresses = own_phase is Phase.EMPTY and not unresolved(context)
     return Hello(
-        ours,
-        context.view.spec,
-        context.settings.layout,
-        context.myself.zone,
-        context.settings.witness,
-        addresses(context) if is_resolved else None,
-        context.view.promises,
-        state.proposal,
-        why_excluded(context) or state.obstacle,
-    )
-
-
-def endpoint_of(header: Header, ip: str) -> Endpoint:
-    """`ip` is used unless the sender announces an address."""
-    return Endpoint(
-        header.sender, header.ip or bus_address(ip), header.port, header.bus_port, header.secondary_port
+        phase=own_phase,
+        spec=context.view.spec,
+        layout=context.settings.layout,
+        zone=context.myself.zone,
+        is_witness=context.settings.witness,
+        addresses=addresses(context) if shares_addresses else None,
+        promises=context.view.promises,
+        proposal=context.discovery.proposal,
+        note=why_excluded(context) or context.discovery.obstacle,
     )
 
 
 # Addresses
 
 
-def locate(context: Context, header: Header, ip: str, hello: Hello) -> Peer:
-    """A loopback address in a hello means the sender's machine, which may not be ours."""
-    seat = endpoint_of(header, links.outside_ip(context, ip))
-    if hello.addresses and seat.ip and not is_loopback(ip):
-        there = (Seed(seat.ip if is_loopback(host) else host, port) for host, port in hello.addresses)
-        hello = hello._replace(addresses=frozenset(there))
-    return Peer(seat, hello)
+def endpoint_of(header: Header, fallback_ip: str) -> Endpoint:
+    """Return the ID and address of a packet's sender. An address that it announces beats `fallback_ip`."""
+    ip = header.ip or bus_address(fallback_ip)
+    return Endpoint(header.sender, ip, header.port, header.bus_port, header.secondary_port)
 
 
-def learn_own_names(context: Context, hello: Hello) -> None:
-    """A hosts file may give a machine's own name a loopback address, at which no node listens.
+def peer_from(context: LayoutContext, header: Header, peer_ip: str, hello: Hello) -> Peer:
+    """Describe the sender of a hello. If it is remote, its loopback addresses are rewritten to its own IP."""
+    endpoint = endpoint_of(header, links.outside_ip(context, peer_ip))
+    if hello.addresses and endpoint.ip and not is_loopback(peer_ip):
+        rewritten = (Seed(endpoint.ip if is_loopback(host) else host, port) for host, port in hello.addresses)
+        hello = hello._replace(addresses=frozenset(rewritten))
+    return Peer(endpoint, hello)
 
-    Silence there proves nothing: a member may have that address. A caller that the name led to us does.
+
+def learn_own_names(context: LayoutContext, hello: Hello) -> None:
+    """Learn the real address of a seed that names this machine, from a peer that reached us by that name.
+
+    A hosts file may map a machine's own name to a loopback address at which no node listens. We cannot just
+    skip that address, because a member that is down may have it.
     """
-    for name in hello.called[1:]:
-        here, there = context.discovery.resolved.get(name, ()), bus_address(hello.called[0])
-        if len(here) == 1 and is_loopback(here[0]) and there not in ("", here[0]):
-            context.discovery.own_names[name] = there
+    if not hello.dialed:
+        return
+    dialed_ip, *names = hello.dialed
+    real_ip = bus_address(dialed_ip)
+    for name in names:
+        local_ips = context.discovery.resolved.get(name, ())
+        is_loopback_here = len(local_ips) == 1 and is_loopback(local_ips[0])
+        if is_loopback_here and real_ip and real_ip != local_ips[0]:
+            context.discovery.own_names[name] = real_ip
 
 
-def on_resolved(context: Context, event: HostnameResolved) -> None:
-    """A name may give two addresses of each node, which need not listen on both. Like links, take IPv4."""
-    usable = [ip for ip in event.addresses if bus_address(ip)]
-    ips = tuple(ip for ip in usable if ":" not in ip) or tuple(usable)
+def on_resolved(context: LayoutContext, event: HostnameResolved) -> None:
+    """Store the result of a seed's DNS lookup.
+
+    A name may have an IPv4 and an IPv6 address for a node that listens on only one. Like links, prefer IPv4.
+    """
+    usable = tuple(ip for ip in event.addresses if bus_address(ip))
+    ips = tuple(ip for ip in usable if ":" not in ip) or usable
     state = context.discovery
     for seed in context.settings.seeds:
-        if seed.host == event.hostname:
-            if ips != state.resolved.get(seed.host):
-                state.own_names.pop(seed.host, None)
-            state.resolved[seed.host] = ips
-            for ip in ips:
-                add_lead(context, Seed(state.own_names.get(seed.host, ip), seed.bus_port))
+        if seed.host != event.hostname:
+            continue
+        if ips != state.resolved.get(seed.host):
+            state.own_names.pop(seed.host, None)
+        state.resolved[seed.host] = ips
+        for ip in ips:
+            remember_address(context, Seed(state.own_names.get(seed.host, ip), seed.bus_port))
 
 
-def add_lead(context: Context, address: Seed) -> None:
-    leads = context.discovery.leads
-    if address not in leads:
-        for old in [old for old, seen_ms in leads.items() if context.now_ms - seen_ms > LEAD_MS]:
-            del leads[old]
-    leads[address] = context.now_ms
+def remember_address(context: LayoutContext, address: Seed) -> None:
+    """Expect a node at this address for `ADDRESS_TTL_MS`. Adding a new address drops the expired ones."""
+    state = context.discovery
+    if address not in state.recent_addresses:
+        state.recent_addresses = _unexpired_addresses(context)
+    state.recent_addresses[address] = context.now_ms
 
 
-def addresses(context: Context) -> frozenset[Seed]:
-    """What the seeds resolve to, and the recent leads."""
-    state, seeds = context.discovery, context.settings.seeds
-    named = {
+def _unexpired_addresses(context: LayoutContext) -> dict[Seed, int]:
+    recent = context.discovery.recent_addresses.items()
+    return {address: seen_ms for address, seen_ms in recent if context.now_ms - seen_ms <= ADDRESS_TTL_MS}
+
+
+def addresses(context: LayoutContext) -> frozenset[Seed]:
+    """Return where this node expects peers: at its seeds' addresses, and at those that it saw recently."""
+    state = context.discovery
+    resolved = frozenset(
         Seed(state.own_names.get(name, ip), port)
-        for name, port in seeds
+        for name, port in context.settings.seeds
         for ip in state.resolved.get(name, ())
-    }
-    return frozenset(named).union(each for each, at in state.leads.items() if context.now_ms - at <= LEAD_MS)
+    )
+    return resolved.union(_unexpired_addresses(context))
 
 
-def unresolved(context: Context) -> list[str]:
+def unresolved(context: LayoutContext) -> list[str]:
+    """Return the names of the seeds that have no address."""
     return [seed.host for seed in context.settings.seeds if not context.discovery.resolved.get(seed.host)]
 
 
-# Calling
+# Polling
 
 
-def peers(context: Context) -> dict[Seed, Peer]:
-    """The nodes that answer, by the address that we call. A seed may lead to this node too."""
-    return {address: call.peer for address, call in context.discovery.calls.items() if call.peer is not None}
+def peers(context: LayoutContext) -> dict[Seed, Peer]:
+    """Return the nodes that reply, by the address that we poll. A seed may resolve to this node too."""
+    connections = context.discovery.connections.items()
+    return {address: connection.peer for address, connection in connections if connection.peer is not None}
 
 
-def keep_calling(context: Context, wanted: AbstractSet[Seed]) -> None:
-    """Call exactly these addresses. Runs in each sweep."""
-    calls, now_ms = context.discovery.calls, context.now_ms
-    for address in sorted(calls.keys() - wanted):
-        _hang_up(context, calls.pop(address))
+def poll(context: LayoutContext, wanted: AbstractSet[Seed]) -> None:
+    """Keep connections to exactly these addresses, and send our hello when it has changed or is due."""
+    connections = context.discovery.connections
+    now_ms = context.now_ms
+    for address in sorted(connections.keys() - wanted):
+        _close(context, connections.pop(address))
     if not wanted:
         return
-    hello, due = own_hello(context), []
+    hello = own_hello(context)
+    to_dial = []
     for address in sorted(wanted):
-        call = calls.setdefault(address, Call())
-        link = context.view.links.get(call.link)
-        if link is None or now_ms - call.heard_ms > links.handshake_timeout_ms(context):
-            _hang_up(context, call)
-            due += [address] if now_ms >= call.dialed_ms + REPEAT_MS else []
-        elif link.connected and (hello != call.sent or now_ms >= call.sent_ms + REPEAT_MS):
-            call.sent, call.sent_ms = hello, now_ms
-            names = (name for name, ips in context.discovery.resolved.items() if ips == (address.host,))
-            payload = hello._replace(called=(address.host, *names)).encode()
-            context.send(link, Module(context.header(), MODULE_ID, CALL, payload))
+        connection = connections.setdefault(address, SeedConnection())
+        link = context.view.links.get(connection.link)
+        has_timed_out = now_ms - connection.heard_ms > links.handshake_timeout_ms(context)
+        if link is None or has_timed_out:
+            _close(context, connection)
+            if now_ms >= connection.dialed_ms + POLL_INTERVAL_MS:
+                to_dial.append(address)
+        elif link.connected and (hello != connection.sent or now_ms >= connection.sent_ms + POLL_INTERVAL_MS):
+            connection.sent = hello
+            connection.sent_ms = now_ms
+            _send_request(context, link, address, hello)
+    _dial_some(context, to_dial)
+
+
+def _send_request(context: LayoutContext, link: Link, address: Seed, hello: Hello) -> None:
+    names = [name for name, ips in context.discovery.resolved.items() if ips == (address.host,)]
+    payload = hello._replace(dialed=(address.host, *names)).encode()
+    context.send(link, Module(context.header(), MODULE_ID, REQUEST, payload))
+
+
+def _dial_some(context: LayoutContext, due: list[Seed]) -> None:
+    """Connect to the few addresses that have waited longest, breaking ties at random."""
+    connections = context.discovery.connections
     context.rng.shuffle(due)
-    for address in sorted(due, key=lambda address: calls[address].dialed_ms)[:DIALS_PER_TICK]:
-        call = calls[address]
-        call.link, call.dialed_ms, call.heard_ms = links.dial(context, "", *address).id, now_ms, now_ms
+    due.sort(key=lambda address: connections[address].dialed_ms)
+    for address in due[:DIALS_PER_TICK]:
+        connection = connections[address]
+        connection.link = links.dial(context, "", *address).id
+        connection.dialed_ms = context.now_ms
+        connection.heard_ms = context.now_ms
 
 
-def _hang_up(context: Context, call: Call) -> None:
-    call.peer = call.sent = None
-    links.hang_up(context, call.link)
+def _close(context: LayoutContext, connection: SeedConnection) -> None:
+    connection.peer = None
+    connection.sent = None
+    links.hang_up(context, connection.link)
 
 
-def on_closed(context: Context, event: LinkClosed) -> None:
-    for call in context.discovery.calls.values():
-        if call.link == event.link:
-            call.peer, call.error = None, event.error
+def on_closed(context: LayoutContext, event: LinkClosed) -> None:
+    """Drop the reply that came on a closed link, and keep the error for diagnostics."""
+    for connection in context.discovery.connections.values():
+        if connection.link == event.link:
+            connection.peer = None
+            connection.error = event.error
 
 
-def record_answer(context: Context, link: Link, peer: Peer) -> None:
-    for call in context.discovery.calls.values():
-        if call.link == link.id:
-            call.peer, call.heard_ms, call.error = peer, context.now_ms, ""
+def record_reply(context: LayoutContext, link: Link, peer: Peer) -> None:
+    for connection in context.discovery.connections.values():
+        if connection.link == link.id:
+            connection.peer = peer
+            connection.heard_ms = context.now_ms
+            connection.error = ""
 
 
-def answer(context: Context, link: Link) -> None:
-    context.send(link, Module(context.header(), MODULE_ID, ANSWER, own_hello(context).encode()))
+def send_reply(context: LayoutContext, link: Link) -> None:
+    context.send(link, Module(context.header(), MODULE_ID, REPLY, own_hello(context).encode()))

@@ -1,15 +1,15 @@
-"""A node finds its cluster through the seeds: as a new spare, or as a member whose peers have moved.
+"""Joins a cluster through the seeds: as a new spare, or as a member whose peers have new addresses.
 
-How it arises: a node starts without files, or all nodes restart with new addresses. The seeds may also lead
-to nodes of another cluster, and to nodes that were removed from this one.
+How it arises: a node starts without files, or all nodes restart with new addresses. The seeds may also
+resolve to nodes of another cluster, and to nodes that were removed from this one.
 Why it matters: a node that meets two clusters merges them, and one of them loses its slots and its data.
 The rule:
-- An empty node saves the spec of the first member that it sees. From then on it wants only that cluster.
-- A member adds a node that shows its own cluster's id and knows no one. The node adds that member when the
-  member's first notice arrives. Gossip does the rest. For a forgotten node, see rejoin.py.
-- While a peer is out of contact, a member calls the seeds. It takes addresses only from nodes that it knows.
-  Its calls also tell empty nodes that a cluster exists.
-- A member closes a link on which a stranger shows another cluster's id. So even CLUSTER MEET merges nothing.
+- An empty node saves the spec of the first member that it sees. From then on it joins only that cluster.
+- A member admits a node that shows its own cluster's ID and has no peers. The node adds that member when the
+  member's first spec notice arrives. Gossip does the rest. For a forgotten node, see rejoin.py.
+- While a peer is unreachable, a member polls the seeds. It takes addresses only from nodes that it knows.
+  Its hellos also tell empty nodes that a cluster exists.
+- A member closes a link on which an unknown node shows another cluster's ID. So even MEET merges nothing.
 """
 
 from __future__ import annotations
@@ -18,163 +18,215 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age
-from shoal.cluster.layout import bootstrap, discovery, initial_topology, recovery, rejoin, specs
+from shoal.cluster.layout import bootstrap, discovery, health, initial_topology, recovery, rejoin, specs
+from shoal.cluster.layout.context import ControllerState, LayoutContext
+from shoal.cluster.layout.hello import Hello, Peer, Phase
+from shoal.cluster.layout.specs import UNKNOWN_NODE, SpecNotice
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Endpoint
-from shoal.cluster.state.context import Context, Reconfiguration
-from shoal.cluster.state.layout_status import ControllerState
+from shoal.cluster.state.context import Reconfiguration
 from shoal.cluster.state.record import NO_RECORD
-from shoal.cluster.state.seeking import Hello, Peer, Phase
-from shoal.cluster.state.spec import UNKNOWN, Spec, SpecNotice
+from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import ClusterView, Link
 
 LOG_AFTER_MS = 1000
-"""At first, no name has resolved and no node has answered."""
+"""The delay before the first obstacle is logged. At startup, no name has resolved and no node has replied."""
 LOG_EVERY_MS = 5000
 
 
-def needs_seeds(context: Context) -> bool:
-    """Whether this node needs its seeds now."""
+def needs_seeds(context: LayoutContext) -> bool:
+    """Whether to resolve and poll the seeds now: to find a cluster, a missing peer, or proof of its loss."""
     if not context.settings.seeds:
         return False
     if discovery.is_alone(context.view):
         return not discovery.why_excluded(context)
-    return not all(node.is_working for node in context.view.others()) or recovery.is_wanted(context)
+    misses_peer = not all(node.is_working for node in context.view.others())
+    return misses_peer or recovery.is_wanted(context)
 
 
-def advance(context: Context) -> None:
-    """Runs in each sweep."""
-    view, state, phase = context.view, context.discovery, discovery.phase(context)
+def advance(context: LayoutContext) -> None:
+    """Run a round of discovery, and of the bootstrap if this node is empty. Runs in each sweep."""
+    view = context.view
+    phase = discovery.phase(context)
     if phase is Phase.EMPTY:
-        wanted = bootstrap.advance(context)
+        to_poll = bootstrap.advance(context)
     else:
-        state.proposal, state.obstacle = None, _obstacle(context, phase)
-        wanted = _unknown_addresses(context) if needs_seeds(context) else set()
+        context.discovery.proposal = None
+        context.discovery.obstacle = _why_not_member(context, phase)
+        to_poll = _unidentified_addresses(context) if needs_seeds(context) else set()
     if phase is Phase.JOINING and view.spec and recovery.is_join_orphaned(context, view.spec):
         context.log(Level.WARNING, f"cluster-allow-data-loss: cluster {view.spec.cluster_id} is gone.")
         view.spec = None
         context.persist(fsync=True)
-    discovery.keep_calling(context, wanted)
-    state.next_log_ms = state.next_log_ms or context.now_ms + LOG_AFTER_MS
-    if state.obstacle not in ("", state.logged) and context.now_ms >= state.next_log_ms:
-        state.logged, state.next_log_ms = state.obstacle, context.now_ms + LOG_EVERY_MS
-        context.log(Level.NOTICE, f"This node is not in a cluster yet: {state.obstacle}.")
+    discovery.poll(context, to_poll)
+    _log_obstacle(context)
     if view.was_reset and any(not node.handshake for node in view.others()):
-        view.was_reset = False
+        view.was_reset = False  # an operator has added this node to a cluster again
         context.persist()
 
 
-def _obstacle(context: Context, phase: Phase) -> str:
+def _why_not_member(context: LayoutContext, phase: Phase) -> str:
+    """Explain why a node that cannot bootstrap is in no cluster. Empty if it is in one, or has no seeds."""
     if phase is Phase.JOINING and context.view.spec is not None:
         return f"it waits for a member of cluster {context.view.spec.cluster_id}"
-    return (
-        discovery.why_excluded(context) if context.settings.seeds and discovery.is_alone(context.view) else ""
-    )
+    if context.settings.seeds and discovery.is_alone(context.view):
+        return discovery.why_excluded(context)
+    return ""
 
 
-def _unknown_addresses(context: Context) -> set[Seed]:
-    nodes = context.view.nodes.values()
-    working = {Seed(node.ip, node.bus_port) for node in nodes if node.is_working}
-    own = Seed(context.myself.ip, context.myself.bus_port)  # it may be from before a restart
-    return set(discovery.addresses(context) - (working - {own}))
+def _log_obstacle(context: LayoutContext) -> None:
+    """Log why this node is in no cluster when the reason changes, at a limited rate."""
+    state = context.discovery
+    if not state.next_log_ms:
+        state.next_log_ms = context.now_ms + LOG_AFTER_MS
+    is_new = state.obstacle and state.obstacle != state.logged_obstacle
+    if is_new and context.now_ms >= state.next_log_ms:
+        state.logged_obstacle = state.obstacle
+        state.next_log_ms = context.now_ms + LOG_EVERY_MS
+        context.log(Level.NOTICE, f"This node is not in a cluster yet: {state.obstacle}.")
 
 
-def reset(context: Context, *, hard: bool) -> None:
-    """CLUSTER RESET SOFT and LEAVE take a node out for good. After HARD, it is like a new one."""
+def _unidentified_addresses(context: LayoutContext) -> set[Seed]:
+    """Return the discovered addresses that belong to no working peer."""
+    me = context.myself
+    identified = {Seed(node.ip, node.bus_port) for node in health.working_nodes(context.view)}
+    identified.discard(Seed(me.ip, me.bus_port))  # a peer may have had this address since our restart
+    return set(discovery.addresses(context) - identified)
+
+
+def reset(context: LayoutContext, *, hard: bool) -> None:
+    """Drop all state of the cluster that this node leaves.
+
+    After CLUSTER RESET SOFT or CLUSTER LEAVE, the node never joins by itself. After HARD, it is like new.
+    """
     view = context.view
-    view.spec, view.promises, context.discovery.proposal = None, NO_PROMISES, None
-    view.was_reset |= bool(context.settings.seeds) and (view.is_leaving or not hard)
-    view.is_leaving, context.controller = False, ControllerState()
-    view.record, context.keeper_change = NO_RECORD, Reconfiguration()
+    if context.settings.seeds and (view.is_leaving or not hard):
+        view.was_reset = True
+    view.spec = None
+    view.promises = NO_PROMISES
+    view.is_leaving = False
+    view.record = NO_RECORD
+    context.discovery.proposal = None
+    context.controller = ControllerState()
+    context.keeper_change = Reconfiguration()
 
 
 # Hellos
 
 
 def receive_hello(
-    context: Context, event: MessageReceived, message: Module, header: Header, link: Link
+    context: LayoutContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
+    """Act on a hello. Then reply to it if it is a request, or record it if it is a reply."""
     try:
         hello = Hello.decode(message.payload)
     except ValueError:
         return
     if context.settings.seeds and (discovery.is_alone(context.view) or not context.myself.ip):
         links.learn_own_ip(context, event.local_ip)
-    peer = discovery.locate(context, header, event.peer_ip, hello)
+    peer = discovery.peer_from(context, header, event.peer_ip, hello)
     if peer.endpoint.id != context.myself.id and peer.endpoint.ip:
         discovery.learn_own_names(context, hello)
-        _meet(context, peer, header)
-    if message.kind != discovery.CALL:
-        discovery.record_answer(context, link, peer)
+        _on_discovered(context, peer, header)
+    if message.kind != discovery.REQUEST:
+        discovery.record_reply(context, link, peer)
         return
     if discovery.is_alone(context.view) and context.settings.seeds and peer.endpoint.ip:
-        discovery.add_lead(context, peer.endpoint.address)
-    discovery.answer(context, link)
+        discovery.remember_address(context, peer.endpoint.address)
+    discovery.send_reply(context, link)
 
 
-def _meet(context: Context, peer: Peer, header: Header) -> None:
-    view, (seat, hello), phase = context.view, peer, discovery.phase(context)
-    if (known := view.nodes.get(seat.id)) is not None:
+def _on_discovered(context: LayoutContext, peer: Peer, header: Header) -> None:
+    """Update a known node's address, follow the peer into a cluster, or add it to ours."""
+    view = context.view
+    endpoint, hello = peer
+    phase = discovery.phase(context)
+    if (known := view.nodes.get(endpoint.id)) is not None:
         if hostnames.is_out_of_contact(known, context.now_ms):
-            links.set_address(context, known, seat.ip, seat.port, seat.bus_port, header)
+            links.set_address(context, known, endpoint.ip, endpoint.port, endpoint.bus_port, header)
     elif phase is Phase.EMPTY:
-        if hello.spec is None:
-            bootstrap.receive(context, peer)
-        elif not bootstrap.follow(context, hello.spec.cluster_id) and hello.phase is Phase.MEMBER:
-            view.spec, view.promises, context.discovery.proposal = hello.spec, NO_PROMISES, None
-            context.persist(fsync=True)
-            context.log(Level.NOTICE, f"Joining cluster {hello.spec.cluster_id} as a spare.")
-    elif phase is Phase.MEMBER and _is_ours(view, hello.spec):
+        _bootstrap_or_join(context, peer)
+    elif phase is Phase.MEMBER and _is_our_cluster(view, hello.spec):
         if hello.phase is Phase.JOINING:
-            _admit(context, seat)
+            _admit(context, endpoint)
         elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
-            initial_topology.add_node(
-                context, seat
-            )  # all our peers may have left. Its gossip names the others.
+            # All the nodes that we know may have left. This one's gossip names the current members.
+            initial_topology.add_node(context, endpoint)
 
 
-def _is_ours(view: ClusterView, spec: Spec | None) -> bool:
+def _bootstrap_or_join(context: LayoutContext, peer: Peer) -> None:
+    """On an empty node: take part in the peer's bootstrap, or start to join its cluster as a spare."""
+    spec = peer.hello.spec
+    if spec is None:
+        bootstrap.receive(context, peer)
+        return
+    has_installed = bootstrap.install_promised(context, spec.cluster_id)
+    if not has_installed and peer.hello.phase is Phase.MEMBER:
+        context.view.spec = spec
+        context.view.promises = NO_PROMISES
+        context.discovery.proposal = None
+        context.persist(fsync=True)
+        context.log(Level.NOTICE, f"Joining cluster {spec.cluster_id} as a spare.")
+
+
+def _is_our_cluster(view: ClusterView, spec: Spec | None) -> bool:
     return view.spec is not None and spec is not None and spec.cluster_id == view.spec.cluster_id
 
 
-def _admit(context: Context, seat: Endpoint) -> None:
-    """Peers that answer but open no link to us have forgotten us. A new node would end our ban."""
+def _admit(context: LayoutContext, endpoint: Endpoint) -> None:
+    """Add a node to the cluster, unless it is banned by CLUSTER FORGET, or we seem to be.
+
+    Peers that reply but open no link to us have forgotten us. A node that we admitted would bring us back.
+    """
     view = context.view
     working = [node for node in view.others() if node.is_working]
-    is_shunned = working and not any(node.inbound_link in view.links for node in working)
-    if not (is_shunned or gossip.is_forgotten(context, seat.id)):
-        data_age.doubt_unknown_node(context, initial_topology.add_node(context, seat))
-        context.log(Level.NOTICE, f"Node {seat.id} at {seat.ip}:{seat.port} joins the cluster.")
+    we_are_forgotten = bool(working) and not any(node.inbound_link in view.links for node in working)
+    if we_are_forgotten or gossip.is_forgotten(context, endpoint.id):
+        return
+    node = initial_topology.add_node(context, endpoint)
+    data_age.doubt_unknown_node(context, node)
+    context.log(Level.NOTICE, f"Node {endpoint.id} at {endpoint.ip}:{endpoint.port} joins the cluster.")
 
 
-# Notices
+# Spec notices
 
 
 def receive_notice(
-    context: Context, event: MessageReceived, message: Module, header: Header, link: Link
+    context: LayoutContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
-    """A notice comes first on a member's link. So a founder has its seat before it answers a ping."""
+    """Handle a member's spec notice, which may first add its sender to our view.
+
+    It is the first packet on a member's link. So a bootstrapping node installs its plan before any ping.
+    """
     try:
         notice = SpecNotice.decode(message.payload)
     except ValueError:
         return
-    view = context.view
-    if header.sender not in view.nodes:
-        phase, is_for_us = discovery.phase(context), notice.receiver == context.myself.id
-        if phase is Phase.EMPTY:
-            bootstrap.follow(context, notice.spec.cluster_id)
-        elif phase is Phase.JOINING and is_for_us and _is_ours(view, notice.spec):
-            initial_topology.add_node(context, discovery.endpoint_of(header, event.peer_ip))
-        elif phase is Phase.MEMBER and is_for_us and _is_ours(view, notice.spec):
-            if rejoin.may_return(context, header, message.kind):
-                _admit(context, discovery.endpoint_of(header, event.peer_ip))
-            elif message.kind != UNKNOWN:
-                rejoin.turn_away(context, header, link)
-        elif view.spec is not None and not _is_ours(view, notice.spec):
-            links.hang_up(context, link.id)
-    sender = view.nodes.get(header.sender)
+    if header.sender not in context.view.nodes:
+        _on_unknown_sender(context, notice, message.kind, header, link, event.peer_ip)
+    sender = context.view.nodes.get(header.sender)
     if sender is not None and not sender.is_myself:
-        if message.kind == UNKNOWN:
-            rejoin.on_turned_away(context, sender, notice.shard)
+        if message.kind == UNKNOWN_NODE:
+            rejoin.on_rejected(context, sender, notice.shard)
         specs.receive(context, sender, notice, message.kind, link)
+
+
+def _on_unknown_sender(
+    context: LayoutContext, notice: SpecNotice, kind: int, header: Header, link: Link, peer_ip: str
+) -> None:
+    """Complete our own bootstrap or join, admit or reject a forgotten node, or disconnect another cluster."""
+    phase = discovery.phase(context)
+    is_our_cluster = _is_our_cluster(context.view, notice.spec)
+    is_for_us = is_our_cluster and notice.receiver == context.myself.id
+    if phase is Phase.EMPTY:
+        bootstrap.install_promised(context, notice.spec.cluster_id)
+    elif phase is Phase.JOINING and is_for_us:
+        initial_topology.add_node(context, discovery.endpoint_of(header, peer_ip))
+    elif phase is Phase.MEMBER and is_for_us:
+        if rejoin.may_rejoin(context, header, kind):
+            _admit(context, discovery.endpoint_of(header, peer_ip))
+        elif kind != UNKNOWN_NODE:
+            rejoin.reject(context, header, link)
+    elif context.view.spec is not None and not is_our_cluster:
+        links.hang_up(context, link.id)

@@ -1,84 +1,87 @@
-"""A new node holds up a rollout until the cluster can do without the node that it replaces.
+"""Fails a new node's readiness probe until the cluster can do without the node that it replaces.
 
-How it arises: a rollout replaces one node after the other, perhaps with empty volumes. It takes the next one
-as soon as all are ready. The cluster keeps the old node's seat and vote for a node timeout.
-Why it matters: the next node may have the last copy of its shard, or a vote that the majority needs.
+How it arises: a rolling update replaces one node after the other, perhaps with empty volumes. It stops the
+next one as soon as all are ready. But for a node timeout, the cluster still counts on the old node.
+Why it matters: the next node may have the last copy of its shard, or a vote that the quorum needs.
 The rule:
-- A spare is not ready while a shard lacks a copy.
-- A new node is not ready until the voters, the keepers and the shards count only on working nodes, and on it.
+- A spare is not ready while a shard is under-replicated.
+- A new node is not ready until every quorum consists of working nodes, and includes it where it should.
 Why it ends: no step of the layout depends on readiness. If only more nodes could help, a new replica is
-ready, because their start may wait for that. Once it has been ready, it no longer answers for other nodes.
+ready, because their start may wait for that. Once it has been ready, it no longer waits for other nodes.
 So a failure never makes the nodes that serve unready.
 """
 
 from __future__ import annotations
 
-from shoal.cluster.layout import discovery, statuses
-from shoal.cluster.layout.inventory import NO_OWNER
+from shoal.cluster.layout import discovery, health, observer, statuses
+from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.planning.inventory import NO_OWNER
+from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.context import Context
-from shoal.cluster.state.layout_status import NodeStatus
-from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers, selection
 
 
-def advance(context: Context) -> None:
-    """Runs in each sweep."""
-    if discovery.is_alone(context.view) or context.controller.is_returning:
+def advance(context: LayoutContext) -> None:
+    """Track whether this node is new, which it is until it has been ready once. Runs in each sweep."""
+    if discovery.is_alone(context.view) or context.controller.is_rejoining:
         context.service.is_new = True
     elif context.service.is_new and not why_not_ready(context):
         context.service.is_new = False
 
 
-def why_not_ready(context: Context) -> str:
-    """Why no other node should be stopped yet, or an empty string."""
-    view, me, spec = context.view, context.myself, context.view.spec
+def why_not_ready(context: LayoutContext) -> str:
+    """Explain why a rolling update should not stop another node yet. Empty if it may."""
+    view = context.view
+    me = context.myself
     if me.owns_slots or discovery.is_alone(view):
         return ""
-    if spec is None:
-        return _counts_on(view.replaces)
+    if view.spec is None:
+        return _describe_absent(view.replaces)
     is_spare = not (me.shard_primary.owns_slots or me.is_witness)
     if not (is_spare or context.service.is_new):
         return ""
-    known = {node: status for node in view.others() if (status := statuses.of(context, node))}
-    known[me] = statuses.own(context)
-    if not is_spare and _needs_more_nodes(context, spec, known):
+    known = statuses.collect(context, statuses.own(context))
+    replicas = observer.desired_replicas(context, view.spec)
+    if not is_spare and _needs_more_nodes(context, replicas, known):
         return ""
-    return _missing_copy(context, spec, known) or (
-        _unsettled(context, known) if context.service.is_new else ""
-    )
+    if reason := _why_under_replicated(context, replicas, known):
+        return reason
+    return _why_quorums_unsettled(context, known) if context.service.is_new else ""
 
 
-def _replicas(context: Context, spec: Spec) -> int:
-    return max(spec.layout.replicas, context.settings.durable_replicas)
-
-
-def _needs_more_nodes(context: Context, spec: Spec, known: dict[Node, NodeStatus]) -> bool:
-    """Whether this node has its copy, and those that are left cannot fill the other seats."""
-    me, view = context.myself, context.view
-    left = sum(not (node.has_timed_out or node.is_witness) for node in view.nodes.values())
+def _needs_more_nodes(context: LayoutContext, replicas: int, known: Statuses) -> bool:
+    """Whether this node has done its part, and too few nodes are left to give each shard its replicas."""
+    me = context.myself
+    view = context.view
+    data_nodes = sum(not (node.has_timed_out or node.is_witness) for node in view.nodes.values())
     is_done = (known[me].has_copy or me.is_witness) and context.controller.plan.step is None
-    return is_done and left < view.size * (1 + _replicas(context, spec))
+    return is_done and data_nodes < view.size * (1 + replicas)
 
 
-def _missing_copy(context: Context, spec: Spec, known: dict[Node, NodeStatus]) -> str:
-    for primary in (node for node in context.view.nodes.values() if node.owns_slots):
+def _why_under_replicated(context: LayoutContext, replicas: int, known: Statuses) -> str:
+    """Name a shard that lacks its primary or an in-sync replica. Empty if all slots have all their copies."""
+    primaries = [node for node in context.view.nodes.values() if node.owns_slots]
+    for primary in primaries:
         copies = sum(node in known and known[node].has_copy for node in primary.replicas)
-        if primary not in known or copies < _replicas(context, spec):
+        if primary not in known or copies < replicas:
             return f"the shard of {primary.id} lacks a copy"
     return "" if context.view.assigned_bits == ALL_SLOTS else NO_OWNER
 
 
-def _unsettled(context: Context, known: dict[Node, NodeStatus]) -> str:
-    """This goes by ids, because a new node may never hear of one that has failed."""
-    view, me = context.view, context.myself
-    counted = view.record.keepers.ids.union(view.voter_ids, *(each.keeps.split() for each in known.values()))
-    if silent := counted - {node.id for node in view.nodes.values() if node.is_working}:
-        return _counts_on(silent)
+def _why_quorums_unsettled(context: LayoutContext, known: Statuses) -> str:
+    """Explain which quorum still includes an absent node, or lacks this one. Empty if none does.
+
+    This compares IDs, because a node that has failed may never appear in a new node's view.
+    """
+    view = context.view
+    me = context.myself
+    attached = {node_id for status in known.values() for node_id in status.keeps.split()}
+    counted = view.record.keepers.ids | view.voter_ids | attached
+    if absent := counted - {node.id for node in health.working_nodes(view)}:
+        return _describe_absent(absent)
     lacks_vote = me.id in selection.wanted_group(context) and not view.votes(me)
     keepers_lag = keepers.is_in_force(view) and view.record.keepers.groups != (view.voter_ids,)
-    if lacks_vote or keepers_lag or len(view.voters.groups) > 1:
+    if lacks_vote or keepers_lag or view.voters.is_joint:
         return "the voters are changing"
     marker = context.terms.marker if context.terms and me.shard_primary.owns_slots else None
     if marker is not None and not all(me.id in members.ids for members in marker.members):
@@ -86,5 +89,5 @@ def _unsettled(context: Context, known: dict[Node, NodeStatus]) -> str:
     return ""
 
 
-def _counts_on(lost: frozenset[str]) -> str:
-    return f"the cluster still counts on {min(lost)}, which does not answer" if lost else ""
+def _describe_absent(ids: frozenset[str]) -> str:
+    return f"the cluster still counts on {min(ids)}, which does not answer" if ids else ""

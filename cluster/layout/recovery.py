@@ -1,137 +1,174 @@
-"""`cluster-allow-data-loss`: the cluster goes on without nodes that are evidently gone.
+"""Disaster recovery with `cluster-allow-data-loss`: the cluster abandons nodes that are evidently gone.
 
-How it arises: a whole shard, a majority of the voters or every node of a cache is replaced by empty nodes.
-Why it matters: no election can help, so the cluster would wait for ever. But a node that is only cut off may
-still serve, and a timeout cannot tell the two apart.
-The rule: the evidence is that of a founding. A node *consents* if
+How it arises: a whole shard, a quorum of the voters or every node of a cache is replaced by empty nodes.
+Why it matters: no election can help, so the cluster would wait for ever. But a partitioned node may still
+serve, and a timeout cannot tell it from a dead one. Acting on a timeout alone would cause a split brain.
+The rule: recovery needs the same evidence as a bootstrap. A node *consents* if
 - a working member answers at every address behind the seeds, and there are enough of them for the layout;
 - each other node has timed out. If it has announced a name, a working member has that name now. And another
   node answers at its address, unless the seeds list all working members, and so would list it too.
 Once all working members consent, and name the same members, they do what an operator would. Replicas of
-absent primaries take over, the absent nodes are forgotten, and spares take the slots that are left.
-Why it ends: each step leaves fewer such replicas, absent nodes or free slots. The planner does the rest.
+absent primaries take over, the absent nodes are forgotten, and spares claim the unassigned slots.
+Why it ends: each step leaves fewer such replicas, absent nodes or such slots. The planner does the rest.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from hashlib import sha256
 from itertools import islice
 
 from shoal.cluster.effects import Level
-from shoal.cluster.layout import discovery, inventory
+from shoal.cluster.layout import discovery, health, observer
+from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.hello import Phase
 from shoal.cluster.layout.planning import placement
+from shoal.cluster.layout.planning.inventory import Inventory
+from shoal.cluster.layout.planning.steps import Action, Step
+from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.membership import gossip
 from shoal.cluster.settings import Seed
 from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
-from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.layout_status import Action, NodeStatus, Step
-from shoal.cluster.state.seeking import Phase
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
 
-# The evidence
+# Observe
 
 
-def is_wanted(context: Context) -> bool:
-    """Whether this node has the directive, and the working nodes lack some slots or a majority."""
+def is_wanted(context: LayoutContext) -> bool:
+    """Whether this node allows data loss, and the working nodes lack a quorum or some slots."""
     view = context.view
     if not context.settings.allows_data_loss or view.spec is None:
         return False
-    working = {node for node in view.nodes.values() if node.is_working}
-    works = working.__contains__
-    has_majority = view.is_majority_where(works) and keepers.is_majority_where(view, works)
-    return not has_majority or sum(node.slot_bits for node in working) != ALL_SLOTS
+    has_voters = view.is_majority_where(lambda node: node.is_working)
+    has_keepers = keepers.is_majority_where(view, lambda node: node.is_working)
+    has_all_slots = sum(node.slot_bits for node in health.working_nodes(view)) == ALL_SLOTS
+    return not (has_voters and has_keepers and has_all_slots)
 
 
-def consent(context: Context, spec: Spec) -> str:
-    """A digest of the members with which this node would go on, or an empty string."""
+def consent(context: LayoutContext, spec: Spec) -> str:
+    """Return a digest of the working members if this node would abandon all others, else an empty string."""
     if not is_wanted(context) or context.health is not Health.OK:
         return ""
-    nodes = context.view.nodes.values()
-    working = [node for node in nodes if node.is_working]
-    ids, names = {node.id for node in working}, {"", *(node.hostname for node in working)}
-    listed = _behind_seeds(context, working)
-    if not listed or listed - ids or sum(not node.is_witness for node in working) < spec.layout.nodes:
+    working = health.working_nodes(context.view)
+    working_ids = {node.id for node in working}
+    listed_ids = _ids_behind_seeds(context, working)
+    seeds_list_only_members = bool(listed_ids) and listed_ids <= working_ids
+    has_enough_nodes = sum(not node.is_witness for node in working) >= spec.layout.nodes
+    if not (seeds_list_only_members and has_enough_nodes):
         return ""
-    for node in nodes:
-        is_gone = node.has_timed_out and node.hostname in names and (node.noaddr or listed == ids)
+    working_names = {node.hostname for node in working}
+    for node in context.view.nodes.values():
+        has_lost_name = not node.hostname or node.hostname in working_names
+        has_lost_address = node.noaddr or listed_ids == working_ids
+        is_gone = node.has_timed_out and has_lost_name and has_lost_address
         if not (node.is_working or is_gone):
             return ""
-    return sha256(" ".join(sorted(ids)).encode()).hexdigest()
+    return sha256(" ".join(sorted(working_ids)).encode()).hexdigest()
 
 
-def is_join_orphaned(context: Context, spec: Spec) -> bool:
-    """Whether the last member went before it could admit this node, which now holds up a founding."""
+def is_join_orphaned(context: LayoutContext, spec: Spec) -> bool:
+    """Whether this node should stop joining a cluster, because no member is left to admit it.
+
+    As long as it waits, the node is not empty, and so keeps the others from bootstrapping a new cluster.
+    """
     if not context.settings.allows_data_loss or context.settings.layout_paused:
         return False
-    standings = {peer.hello.phase for peer in discovery.peers(context).values()}
-    is_enough = len(_behind_seeds(context, ())) >= spec.layout.nodes
-    return is_enough and standings <= {Phase.EMPTY, Phase.JOINING}
+    phases = {peer.hello.phase for peer in discovery.peers(context).values()}
+    has_enough_nodes = len(_ids_behind_seeds(context, ())) >= spec.layout.nodes
+    return has_enough_nodes and phases <= {Phase.EMPTY, Phase.JOINING}
 
 
-def _behind_seeds(context: Context, working: Collection[Node]) -> set[str]:
-    """The ids of the nodes that the seeds lead to. Empty unless all of them answer."""
-    answers = {Seed(node.ip, node.bus_port): node.id for node in working}
-    answers |= {address: peer.endpoint.id for address, peer in discovery.peers(context).items()}
+def _ids_behind_seeds(context: LayoutContext, working: Collection[Node]) -> set[str]:
+    """Return the IDs of the nodes that the seeds resolve to. Empty unless all of them answer."""
+    id_at = {Seed(node.ip, node.bus_port): node.id for node in working}
+    id_at |= {address: peer.endpoint.id for address, peer in discovery.peers(context).items()}
     addresses = discovery.addresses(context)
-    if discovery.unresolved(context) or addresses - answers.keys():
+    if discovery.unresolved(context) or addresses - id_at.keys():
         return set()
-    return {answers[address] for address in addresses}
+    return {id_at[address] for address in addresses}
 
 
-# The next step
+# Plan
 
 
-def next_step(context: Context, spec: Spec, known: Mapping[Node, NodeStatus]) -> Step | None:
-    view, own = context.view, known[context.myself].consent
-    working = [node for node in view.nodes.values() if node.is_working]
-    if not own or any(node not in known or known[node].consent != own for node in working):
+def next_step(context: LayoutContext, spec: Spec, known: Statuses) -> Step | None:
+    """Return the next step of a recovery, if all working nodes consent: promote, then forget, then claim."""
+    if not _is_unanimous(context, known):
         return None
-    if orphans := [node for node in known if node.primary is not None and node.primary not in known]:
-        return _promote(context, [node for node in orphans if known[node].may_lead])
+    orphans = [node for node in known if node.primary is not None and node.primary not in known]
+    if orphans:
+        return _plan_promotion(context, [node for node in orphans if known[node].may_lead])
     if any(node.shard_primary.is_replica for node in known):
-        return None  # it may have the keys of the free slots
-    needs_force = keepers.why_no_majority(view) and not context.keeper_change.is_forced
-    if needs_force or (view.nodes.keys() | view.voters.ids - view.forgotten_voters) - {n.id for n in known}:
+        return None  # a replica without a real primary may have the keys of the unassigned slots
+    if _counts_on_absent_nodes(context, known):
         return Step(Action.FORGET_FAILED)
-    free = ALL_SLOTS & ~view.assigned_bits
-    if not free or any(status.is_busy or status.has_stray_keys for status in known.values()):
+    unassigned = ALL_SLOTS & ~context.view.assigned_bits
+    keys_may_exist = any(status.is_busy or status.has_stray_keys for status in known.values())
+    if not unassigned or keys_may_exist:
         return None
-    return _place(context, inventory.of(context, spec, known), free)
+    return _plan_claim(context, observer.observe(context, spec, known), unassigned)
 
 
-def _promote(context: Context, orphans: Collection[Node]) -> Step | None:
+def _is_unanimous(context: LayoutContext, known: Statuses) -> bool:
+    """Whether all working nodes consent to go on with the same members."""
+    own = known[context.myself].consent
+    if not own:
+        return False
+    return all(node in known and known[node].consent == own for node in health.working_nodes(context.view))
+
+
+def _counts_on_absent_nodes(context: LayoutContext, known: Statuses) -> bool:
+    """Whether the view, the voters or the record's keepers still wait for a node that has no status."""
+    view = context.view
+    if keepers.why_no_majority(view) and not context.keeper_change.is_forced:
+        return True
+    expected_ids = view.nodes.keys() | (view.voters.ids - view.forgotten_voters)
+    return not expected_ids <= {node.id for node in known}
+
+
+def _plan_promotion(context: LayoutContext, orphans: Collection[Node]) -> Step | None:
+    """Of the replicas whose primary is absent, promote the one with the greatest replication offset."""
+
     def rank(node: Node) -> tuple[int, str]:
-        return context.reported_offset if node.is_myself else node.replication_offset, node.id
+        offset = context.reported_offset if node.is_myself else node.replication_offset
+        return offset, node.id
 
     best = max(orphans, key=rank, default=None)
     return Step(Action.TAKE_OVER, best.id, best.shard_primary.id) if best else None
 
 
-def _place(context: Context, seen: inventory.Inventory, free: int) -> Step | None:
-    """A spare need not be fit: it cannot catch up with the shared state while the old voters count."""
-    if (missing := seen.layout.shards - len(seen.shards)) > 0:
-        zones = [shard.primary.status.zone for shard in seen.shards]
-        empty = (group.primary for group in seen.groups if not group.slots)
-        if spares := [node for node in empty if not context.view.nodes[node.id].is_witness]:
-            spare = min(spares, key=lambda node: (not node.is_active, zones.count(node.status.zone)))
-            share = islice(slots_of(free), max(free.bit_count() // missing, 1))
-            return Step(Action.CLAIM, spare.id, slots=bits_of(share))
-        if extras := placement.extras(seen):
-            return Step(Action.RELEASE, extras[0].id)
-    smallest = min(seen.shards, key=lambda shard: shard.slots.bit_count(), default=None)
-    return Step(Action.CLAIM, smallest.primary.id, slots=free) if smallest else None
+def _plan_claim(context: LayoutContext, inventory: Inventory, unassigned: int) -> Step | None:
+    """Give unassigned slots to a spare for each missing shard, or else to the smallest shard.
+
+    The spare need not be eligible: it cannot catch up with the shared state while the old voters count.
+    """
+    missing_shards = inventory.layout.shards - len(inventory.shards)
+    if missing_shards > 0:
+        zones = [shard.primary.zone for shard in inventory.shards]
+        empty = [group.primary for group in inventory.groups if not group.slots]
+        spares = [node for node in empty if not context.view.nodes[node.id].is_witness]
+        if spares:
+            spare = min(spares, key=lambda node: (not node.is_active, zones.count(node.zone)))
+            share = max(unassigned.bit_count() // missing_shards, 1)
+            return Step(Action.CLAIM, spare.id, slots=bits_of(islice(slots_of(unassigned), share)))
+        if surplus := placement.surplus_replicas(inventory):
+            return Step(Action.RELEASE, surplus[0].id)
+    smallest = min(inventory.shards, key=lambda shard: shard.slot_count, default=None)
+    return Step(Action.CLAIM, smallest.primary.id, slots=unassigned) if smallest else None
 
 
-# Taking it
+# Apply
 
 
-def forget_failed_nodes(context: Context) -> None:
-    """A node that has joined late knows some voters only by their ids."""
+def forget_failed_nodes(context: LayoutContext) -> None:
+    """Remove all failed nodes from the cluster, accepting the loss of their data.
+
+    This includes voters that are known only by ID, because they failed before this node joined.
+    """
     view = context.view
     for node in view.others():
         if not node.is_working:
@@ -141,8 +178,8 @@ def forget_failed_nodes(context: Context) -> None:
     context.persist(fsync=True)
 
 
-def claim(context: Context, slots: int) -> None:
-    """The new epoch beats the former owner, should that return."""
+def claim(context: LayoutContext, slots: int) -> None:
+    """Take slots whose keys are lost, under a new epoch that beats their former owner if it returns."""
     epochs.observe(context, context.view.record.epoch)
     epochs.set_own(context, epochs.next_epoch(context))
     context.view.assign(slots, context.myself)

@@ -1,90 +1,132 @@
-"""A node that was forgotten comes back.
+"""Lets a node rejoin a cluster that has forgotten it.
 
 How it arises: a node is down for so long that a spare replaces it. Then it starts with its files.
 Why it matters: a slow restart must not need an operator. But the node has missed writes. In durable mode its
-old marker may say that it is a takeover quorum alone, and as a primary it claims slots that have moved on.
-The rule: a member answers the notice of a node that it does not know with UNKNOWN, and with an UPDATE if the
-claim is outdated. A node without slots that hears this from all working owners of slots asks to return. The
-members add it once their ban has ended. The cluster record bars it until it has synced. Without that record,
-the node itself stops vouching for its data.
+stale membership may say that it can take over alone, and as a primary it claims slots that have moved on.
+The rule: a member rejects the spec notice of a node that it does not know with UNKNOWN_NODE, and with an
+UPDATE if its claim is stale. A node without slots that all working slot owners reject asks to rejoin. The
+members add it once their ban has ended. The cluster record fences it until it has synced. Without that
+record, the node fences itself, by marking its data as incomplete.
 
-A primary whose slots have all gone to other shards still has their keys, in open slots. Those would stop
-every change of the layout, and `shoal fix` would bring deleted keys back. If a replica has taken over, the
-node follows that, also before it is forgotten. Without such proof the keys may be the only copies, so it
-keeps them and stays out.
+A primary whose slots have all gone to other shards still has their keys, in *orphaned slots* that it marks as
+importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
+replica has taken over, the node follows that successor, also before it is forgotten. Without such proof the
+keys may be the only copies, so it keeps them and stays out.
 """
 
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.layout import specs
+from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.specs import REJOIN_REQUEST, UNKNOWN_NODE
 from shoal.cluster.membership import exchange, gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
-from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.shards import successor_of
-from shoal.cluster.state.spec import RETURNING, UNKNOWN
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
-NEWS_MS = 3 * exchange.REPEAT_MS
-"""How long an answer counts."""
+REJECTION_TTL_MS = 3 * exchange.REPEAT_MS
 
 
-def may_return(context: Context, header: Header, kind: int) -> bool:
-    return kind == RETURNING and not gossip.is_forgotten(context, header.sender)
+# On a member
 
 
-def turn_away(context: Context, header: Header, link: Link) -> None:
+def may_rejoin(context: LayoutContext, header: Header, kind: int) -> bool:
+    """Whether the sender of a notice asks to rejoin, and its `cluster-blacklist-ttl` has passed."""
+    return kind == REJOIN_REQUEST and not gossip.is_forgotten(context, header.sender)
+
+
+def reject(context: LayoutContext, header: Header, link: Link) -> None:
+    """Tell the sender that we do not know it, and who now owns the slots that it claims."""
     if header.replica_of is None:
         ownership.send_update(context, link, header, bitmap_to_bits(header.slots))
-    specs.send(context, header.sender, link, UNKNOWN)
+    specs.send(context, header.sender, link, UNKNOWN_NODE)
 
 
-def on_turned_away(context: Context, sender: Node, shard_id: str) -> None:
-    """Pings tell no shard id to a stranger. A primary needs it, if its successor is new in the shard."""
+# On the forgotten node
+
+
+def on_rejected(context: LayoutContext, sender: Node, shard_id: str) -> None:
+    """Record that a member does not know us, and learn its shard ID.
+
+    Pings tell no shard ID to an unknown node. A primary needs it to recognize a successor that it never met
+    as its replica.
+    """
     context.controller.unknown_to[sender.id] = context.now_ms
     if shard_id and context.myself.is_primary:
-        sender.shard_id, sender.has_made_up_shard = shard_id, False
+        sender.shard_id = shard_id
+        sender.has_made_up_shard = False
 
 
-def has_forgotten_us(context: Context, node: Node) -> bool:
-    heard_ms = context.controller.unknown_to.get(node.id)
-    is_recent = heard_ms is not None and context.now_ms < heard_ms + NEWS_MS
+def has_forgotten_us(context: LayoutContext, node: Node) -> bool:
+    """Whether a node has recently rejected us, and has no link to us."""
+    rejected_ms = context.controller.unknown_to.get(node.id)
+    is_recent = rejected_ms is not None and context.now_ms < rejected_ms + REJECTION_TTL_MS
     return is_recent and node.inbound_link not in context.view.links
 
 
-def is_forgotten(context: Context) -> bool:
+def is_forgotten(context: LayoutContext) -> bool:
+    """Whether all working slot owners have forgotten this node. One that runs on stale files is ignored."""
     if not context.controller.unknown_to:
         return False
-    owners = [n for n in context.view.others() if n.owns_slots and n.is_working and not n.has_old_files]
+    owners = [
+        node
+        for node in context.view.others()
+        if node.owns_slots and node.is_working and not node.has_old_files
+    ]
     return bool(owners) and all(has_forgotten_us(context, node) for node in owners)
 
 
-def advance(context: Context) -> None:
-    """Runs in each sweep. The node is complete again once it catches up with its primary (see terms.py)."""
+def advance(context: LayoutContext) -> None:
+    """Decide whether this node asks to rejoin: it must be forgotten, and rid of its slots."""
     state = context.controller
-    was_returning = state.is_returning
-    if has_lost_slots_open(context):
-        _close_lost_slots(context)
-    has_slots = context.myself.slot_count or has_lost_slots_open(context)
-    state.is_returning = is_forgotten(context) and not has_slots
-    if state.is_returning and not was_returning and context.terms and not keepers.is_in_force(context.view):
-        context.terms.complete_at = context.terms.won = None
-    state.unknown_to = {node: at for node, at in state.unknown_to.items() if context.now_ms < at + NEWS_MS}
+    if _has_orphaned_slots(context):
+        _close_orphaned_slots(context)
+    has_slots = context.myself.slot_count or _has_orphaned_slots(context)
+    was_rejoining = state.is_rejoining
+    state.is_rejoining = is_forgotten(context) and not has_slots
+    if state.is_rejoining and not was_rejoining:
+        _fence_self(context)
+    state.unknown_to = {
+        node_id: rejected_ms
+        for node_id, rejected_ms in state.unknown_to.items()
+        if context.now_ms < rejected_ms + REJECTION_TTL_MS
+    }
 
 
-def has_lost_slots_open(context: Context) -> bool:
+def why_still_out(context: LayoutContext) -> str:
+    """Explain what keeps this forgotten node from rejoining, worded to follow its ID."""
+    if context.myself.slot_count:
+        return "was forgotten, and stays out while it claims slots"
+    if _has_orphaned_slots(context):
+        remedy = "send it FLUSHALL" if context.terms is None else "restart it with an empty folder"
+        return f"was forgotten, and stays out while it has keys. If they are outdated, {remedy}"
+    return "was forgotten, and returns after cluster-blacklist-ttl"
+
+
+def _fence_self(context: LayoutContext) -> None:
+    """In durable mode without a cluster record, mark our data as incomplete until we have caught up."""
+    if context.terms and not keepers.is_in_force(context.view):
+        context.terms.complete_at = None
+        context.terms.won = None
+
+
+def _has_orphaned_slots(context: LayoutContext) -> bool:
+    """Whether this primary owns no slot, but has some marked as importing."""
     return context.myself.is_primary and not context.myself.slot_count and bool(context.view.importing)
 
 
-def _close_lost_slots(context: Context) -> None:
-    """A node that is still a member may have opened its slots for a tool, so being empty is no reason."""
-    me = context.myself
+def _close_orphaned_slots(context: LayoutContext) -> None:
+    """Close the orphaned slots if that loses nothing, and become a replica of our successor if we have one.
+
+    Without a successor, having no keys is not enough: a tool may have just opened the slots on a member.
+    """
     if context.health is not Health.OK:
-        return  # it may not have loaded their keys yet
-    successor = successor_of(context.view, me)
+        return  # we may not have loaded their keys yet
+    successor = successor_of(context.view, context.myself)
     if successor is not None or (context.dataset.is_empty() and is_forgotten(context)):
         context.view.close_all_slots()
         context.persist()

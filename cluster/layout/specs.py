@@ -1,157 +1,209 @@
-"""The layout in force: one value for the cluster, however many directives its nodes have.
+"""Changes and replicates the spec: the desired layout, as one versioned value for the whole cluster.
 
 How it arises: each node has `cluster-layout` in its own configuration. Those differ during a rolling restart,
 after CONFIG SET, and when a new node starts from an old template.
-Why it matters: nodes that kept different layouts would add and drain the same shard for ever.
-The rule: the layout is part of the spec, which has a version. Every node adopts and saves the greatest one
-that it sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart
-with a directive that it has not had before. A restarted member first hears from a majority, so that its
-version is the greatest. A member's first directive is no change: it may date from the cluster's conversion.
+Why it matters: nodes with different desired states would add and drain the same shard for ever.
+The rule: the spec is a last-writer-wins register. Every node adopts and saves the greatest version that it
+sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart with a
+directive that it has not had before. A restarted member first hears from a quorum, so that its version is the
+greatest. A member's first directive is no change: it may date from the cluster's conversion.
 """
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.layout import discovery
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.context import Context
-from shoal.cluster.state.markers import Term
-from shoal.cluster.state.spec import MODULE_ID, RETURNING, Spec, SpecNotice
+from shoal.cluster.state.markers import Term, parse_id
+from shoal.cluster.state.spec import Spec, parse_spec
 from shoal.cluster.state.view import ClusterView, Link, Node
 
-# Changing the layout
+MODULE_ID = int.from_bytes(b"ShoalCha")
+"""Notices travel as MODULE messages, which other servers ignore."""
+UNKNOWN_NODE = 2
+"""A kind of notice besides REPORT and QUESTION: the sender does not know the receiver (see rejoin.py)."""
+REJOIN_REQUEST = 3
+"""A kind of notice: the sender was forgotten, and asks to be added again."""
 
 
-def start(context: Context) -> None:
-    view, layout = context.view, context.settings.layout
+class SpecNotice(NamedTuple):
+    """The message in which a member tells another node its spec."""
+
+    receiver: str
+    """The ID of the intended receiver. Another node may have its address by now."""
+    spec: Spec
+    shard: str = ""
+    """The sender's shard ID. Only versions that support the cluster record send it."""
+
+    def encode(self) -> bytes:
+        return f"{self.receiver} {self.spec} {self.shard}".encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> SpecNotice:
+        """Parse a notice, ignoring fields that later versions may add. Raises ValueError."""
+        receiver, spec, *optional = payload.decode("ascii").split()
+        return cls(receiver, parse_spec(spec), parse_id(optional[0]) if optional else "")
+
+
+# Changing the spec
+
+
+def start(context: LayoutContext) -> None:
+    """At startup, find out whether the `cluster-layout` directive has changed since the last start."""
+    view = context.view
+    layout = context.settings.layout
     if layout is not None and (discovery.is_alone(view) or layout in view.started_with):
-        _remember(context, (layout,))
+        _save_directives(context, (layout,))
     else:
-        context.discovery.new_directive = layout
+        context.pending_layout = layout
 
 
-def on_rewritten(context: Context, layout: Layout) -> None:
-    """CONFIG REWRITE has put the layout in force into the file. To start with that is no change either."""
-    _remember(context, (*context.view.started_with[:1], layout))
+def on_rewritten(context: LayoutContext, layout: Layout) -> None:
+    """Remember the layout that CONFIG REWRITE has put into the file, so that a start with it is no change."""
+    _save_directives(context, (*context.view.started_with[:1], layout))
 
 
-def on_set(context: Context, layout: Layout) -> None:
-    """CONFIG SET. It overrides a new directive that still waits for a majority."""
+def on_set(context: LayoutContext, layout: Layout) -> None:
+    """Handle CONFIG SET cluster-layout. It overrides a changed directive that still waits for a quorum."""
     if not discovery.is_alone(context.view):
-        _put_in_force(context, layout)
+        _write_next_version(context, layout)
 
 
-def advance(context: Context) -> None:
-    """Runs in each sweep."""
-    view, layout, new = context.view, context.settings.layout, context.discovery.new_directive
+def advance(context: LayoutContext) -> None:
+    """Put a changed directive into the spec when that is possible, or else replicate the spec."""
+    view = context.view
+    layout = context.settings.layout
+    pending = context.pending_layout
     if view.spec is None:
-        if layout is not None and (new or context.myself.owns_slots):
-            _write_first(context, layout)
-    elif new and not view.started_with:
-        _remember_new_directive(context)
-    elif new and view.is_majority_where(lambda node: node.is_myself or node.spec):
-        _put_in_force(context, new)
+        if layout is not None and (pending or context.myself.owns_slots):
+            _write_first_version(context, layout)
+    elif pending and not view.started_with:
+        _clear_pending(context)  # a member's first directive is no change
+    elif pending and view.is_majority_where(lambda node: node.is_myself or node.spec):
+        _write_next_version(context, pending)
     else:
-        _ask_all(context)
+        _announce(context)
 
 
-def _write_first(context: Context, layout: Layout) -> None:
-    """For a cluster that was created by hand. Several nodes may write one, so the id is a shard's."""
-    view, owner = context.view, context.view.slot_owner[0]
+def _write_first_version(context: LayoutContext, layout: Layout) -> None:
+    """Give a cluster that was created by hand its first spec, once all slots are assigned.
+
+    Several nodes may do so at once. To agree on the cluster ID, they use the ID of the shard with slot 0.
+    """
+    view = context.view
+    owner = view.slot_owner[0]
     if view.assigned_bits == ALL_SLOTS and owner is not None and owner.shard_id:
         version = Term(0, context.myself.id)
         _adopt(context, Spec(version, owner.shard_id, layout, _former_shards(view, layout)))
 
 
-def _put_in_force(context: Context, layout: Layout) -> None:
+def _write_next_version(context: LayoutContext, layout: Layout) -> None:
+    """Make `layout` the desired state of the whole cluster."""
     view = context.view
     if view.spec is None:
-        _write_first(context, layout)
+        _write_first_version(context, layout)
     if view.spec is not None:
         version = Term(view.spec.version.number + 1, context.myself.id)
         _adopt(context, Spec(version, view.spec.cluster_id, layout, _former_shards(view, layout)))
-    _remember_new_directive(context)
+    _clear_pending(context)
 
 
-def _remember_new_directive(context: Context) -> None:
-    if context.discovery.new_directive is not None:
-        _remember(context, (context.discovery.new_directive,))
-        context.discovery.new_directive = None
+def _clear_pending(context: LayoutContext) -> None:
+    """Mark the changed directive as handled, so that another restart with it is no change."""
+    if context.pending_layout is not None:
+        _save_directives(context, (context.pending_layout,))
+        context.pending_layout = None
 
 
 def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
-    """None if no slot has to move. A change that is under way goes on, towards the new layout.
+    """Return the IDs of the shards from which resharding to `layout` starts, or None if no slot has to move.
 
-    To repeat the layout in force is no change, so the shards that an operator has added stay.
+    Resharding that is under way goes on, towards the new layout. Setting the current layout again is no
+    change, so the shards that an operator has added stay.
     """
     if view.spec is not None and (view.spec.former_shards is not None or view.spec.layout == layout):
         return view.spec.former_shards
     shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
-    return None if len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS else tuple(shards)
+    is_met = len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS
+    return None if is_met else tuple(shards)
 
 
-def count_as_new(context: Context, shard_id: str) -> None:
+def count_as_new(context: LayoutContext, shard_id: str) -> None:
+    """Remove a shard from the spec's former shards, so that resharding drains it first or fills it up."""
     spec = context.view.spec
     if spec is not None and spec.former_shards and shard_id in spec.former_shards:
         rest = tuple(each for each in spec.former_shards if each != shard_id)
         _adopt(context, spec._replace(former_shards=rest))
 
 
-def finish_resizing(context: Context) -> None:
+def finish_resharding(context: LayoutContext) -> None:
+    """Record in the spec that no more slots have to move."""
     if context.view.spec is not None:
         _adopt(context, context.view.spec._replace(former_shards=None))
 
 
-def _remember(context: Context, layouts: tuple[Layout, ...]) -> None:
+def _save_directives(context: LayoutContext, layouts: tuple[Layout, ...]) -> None:
+    """Save the values of `cluster-layout` with which a restart is no change."""
     if layouts != context.view.started_with:
         context.view.started_with = layouts
         context.persist(fsync=True)
 
 
-def _adopt(context: Context, spec: Spec) -> None:
+def _adopt(context: LayoutContext, spec: Spec) -> None:
+    """Save a newer spec, and pass it on."""
     view = context.view
     if view.spec is None or view.spec.layout != spec.layout:
         context.log(Level.NOTICE, f"cluster-layout {spec.layout} is in force.")
     view.spec = spec
     context.persist(fsync=True)
     context.changed()
-    _ask_all(context)
+    _announce(context)
 
 
-# Spreading it
+# Replicating the spec
 
 
-def on_connected(context: Context, link_id: int) -> None:
+def on_connected(context: LayoutContext, link_id: int) -> None:
+    """Send our spec as the first packet on a new link, so that the peer can check the cluster ID."""
     link = context.view.links.get(link_id)
     if link is not None and link.node is not None:
         link.connected = True
         send(context, link.node.id, link, QUESTION)
 
 
-def receive(context: Context, sender: Node, notice: SpecNotice, kind: int, link: Link) -> None:
-    """A node without the directive adopts and answers too."""
-    sender.spec = spec = notice.spec
-    sender.knows_record, sender.record = bool(notice.shard), sender.record if notice.shard else None
-    if context.view.spec is None or spec.rank > context.view.spec.rank:
-        _adopt(context, spec)
-    if kind in (QUESTION, RETURNING):
+def receive(context: LayoutContext, sender: Node, notice: SpecNotice, kind: int, link: Link) -> None:
+    """Adopt a member's spec if it is newer, and reply if asked. A node without the directive does so too."""
+    sender.spec = notice.spec
+    sender.knows_record = bool(notice.shard)
+    if not sender.knows_record:
+        sender.record = None
+    if context.view.spec is None or notice.spec.rank > context.view.spec.rank:
+        _adopt(context, notice.spec)
+    if kind in (QUESTION, REJOIN_REQUEST):
         send(context, sender.id, link, REPORT)
 
 
-def _ask_all(context: Context) -> None:
-    """Also the nodes that open no link to us, because they may have forgotten us."""
-    view, kind = context.view, RETURNING if context.controller.is_returning else QUESTION
+def _announce(context: LayoutContext) -> None:
+    """Send our spec to the peers that have another one, or may have forgotten us."""
+    view = context.view
+    assert view.spec is not None
+    kind = REJOIN_REQUEST if context.controller.is_rejoining else QUESTION
     for node in view.others():
-        if view.spec is not None and (node.spec != view.spec or node.inbound_link not in view.links):
+        may_have_forgotten_us = node.inbound_link not in view.links
+        if node.spec != view.spec or may_have_forgotten_us:
             notice = SpecNotice(node.id, view.spec, view.myself.shard_id)
             exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=REPEAT_MS)
 
 
-def send(context: Context, receiver: str, link: Link | None, kind: int) -> None:
+def send(context: LayoutContext, receiver: str, link: Link | None, kind: int) -> None:
+    """Send one notice on this link, if we have a spec."""
     if context.view.spec is not None:
         notice = SpecNotice(receiver, context.view.spec, context.myself.shard_id)
         context.send(link, Module(context.header(), MODULE_ID, kind, notice.encode()))

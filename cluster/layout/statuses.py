@@ -1,32 +1,59 @@
-"""Each node tells all others its status when that changes. So all can work out the same next step."""
+"""Builds this node's status, and exchanges statuses with its peers.
+
+Each node sends its status to all others whenever it changes. So all of them can compute the same next step.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
+from typing import TypeAlias
 
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.failover import cluster_state, empty_restart
+from shoal.cluster.failover import empty_restart
+from shoal.cluster.layout import health
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import exchange
 from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
-from shoal.cluster.settings import IF_GONE
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
-from shoal.cluster.state.health import Health
-from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
+from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
+MODULE_ID = int.from_bytes(b"ShoalUpk")
+"""A status travels as a MODULE message, which other servers ignore."""
+SIZE_PRECISION_BITS = 6
+"""The significant bits of a reported size, for an error of about 3%. Exact sizes change with each write."""
 
-def of(context: Context, node: Node) -> NodeStatus | None:
-    """The status of another working node, provided that it agrees with our view of that node."""
-    status = _heard(context, node)
+Statuses: TypeAlias = Mapping[Node, NodeStatus]
+"""The nodes that have a current status, including this one."""
+
+
+# The peers' statuses
+
+
+def collect(context: Context, own_status: NodeStatus) -> Statuses:
+    """Return the current statuses of all peers, together with ours."""
+    known = {node: status for node in context.view.others() if (status := current(context, node))}
+    known[context.myself] = own_status
+    return known
+
+
+def current(context: Context, node: Node) -> NodeStatus | None:
+    """Return a working peer's status, unless it disagrees with us about the spec, its role or its slots.
+
+    In that case, either the status or our view is stale, and no step may rest on it.
+    """
+    status = _last_received(context, node)
     if status is None or not node.is_working or node.spec != context.view.spec:
         return None
-    return status if (status.primary, status.slot_count) == (_primary_id(node), node.slot_count) else None
+    matches_view = status.primary == _primary_id(node) and status.slot_count == node.slot_count
+    return status if matches_view else None
 
 
-def _heard(context: Context, node: Node) -> NodeStatus | None:
+def _last_received(context: Context, node: Node) -> NodeStatus | None:
     link = context.view.links.get(node.inbound_link)
     return link.status if link is not None else None
 
@@ -35,113 +62,117 @@ def _primary_id(node: Node) -> str:
     return node.primary.id if node.primary is not None else ""
 
 
-def own(context: Context) -> NodeStatus:
-    me, view, settings = context.myself, context.view, context.settings
-    has_open_slots = bool(
-        view.migrating or view.importing or (view.handoffs and not _has_only_leftovers(context))
-    )
+# This node's status
+
+
+def own(context: LayoutContext) -> NodeStatus:
+    """Build this node's status. The controller adds `consent`."""
+    me = context.myself
+    is_moving_slots = _is_moving_slots(context)
+    is_primary_with_data = me.is_primary and (me.slot_count or is_moving_slots)
     data_bytes, evicts_above = _sizes(context)
     return NodeStatus(
-        _primary_id(me),
-        me.zone or me.ip,
-        _why_ineligible(context),
-        context.controller.failure,
-        " ".join(sorted(_relied_on(context))),
-        me.slot_count,
-        sum(node.is_working for node in me.replicas),
-        has_copy=_has_copy(context),
+        primary=_primary_id(me),
+        zone=me.zone or me.ip,
+        why_ineligible=health.why_ineligible(context),
+        failure=context.controller.export_error,
+        relies_on=" ".join(sorted(_needed_for_write_quorum(context))),
+        slot_count=me.slot_count,
+        working_replicas=sum(node.is_working for node in me.replicas),
+        has_copy=health.has_copy(context),
         has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
-        is_busy=has_open_slots or context.controller.is_exporting or context.manual.active,
+        is_busy=is_moving_slots or context.controller.is_exporting or context.manual.active,
         may_lead=not me.nofailover,
-        may_move=settings.allow_replica_migration,
-        is_leaving=view.is_leaving,
-        is_paused=settings.layout_paused,
+        may_move=context.settings.allow_replica_migration,
+        is_leaving=context.view.is_leaving,
+        is_paused=context.settings.layout_paused,
+        keeps=" ".join(sorted(_attached_replicas(context))) if is_primary_with_data else "",
         data_bytes=data_bytes,
         evicts_above=evicts_above,
         awaits_replica=bool(empty_restart.awaited_replicas(context)),
-        keeps=" ".join(sorted(_kept(context))) if me.is_primary and (me.slot_count or has_open_slots) else "",
     )
 
 
 def _sizes(context: Context) -> tuple[int, int]:
-    """Rounded up by at most 3%, or each write would make a new status."""
+    """Return a primary's data size, rounded up, and its eviction limit. Both are 0 except in resharding."""
     spec = context.view.spec
     if spec is None or spec.former_shards is None or not context.myself.owns_slots:
         return 0, 0
     size, limit = context.dataset.sizes()
-    return size | ((1 << max(size.bit_length() - 6, 0)) - 1), limit
+    ignored_bits = max(size.bit_length() - SIZE_PRECISION_BITS, 0)
+    return size | ((1 << ignored_bits) - 1), limit
 
 
-def _has_only_leftovers(context: Context) -> bool:
-    """A primary without a term may wait for a lost replica. That may be forgotten if no key here counts."""
-    me, terms = context.myself, context.terms
-    is_waiting = me.is_primary and not me.slot_count and terms is not None and terms.leading is None
+def _is_moving_slots(context: Context) -> bool:
+    """Whether our shard has an open slot, or takes part in an atomic migration."""
+    view = context.view
+    if view.migrating or view.importing:
+        return True
+    return bool(view.handoffs) and not _has_only_leftover_handoffs(context)
+
+
+def _has_only_leftover_handoffs(context: Context) -> bool:
+    """Whether this is a durable primary without slots or a term, whose migrations cannot give it slots.
+
+    Such a node may be waiting for a lost replica. If it counted as busy, that replica would never be
+    forgotten, although none of the shard's keys matter.
+    """
+    me = context.myself
+    lacks_term = context.terms is not None and context.terms.leading is None
+    is_waiting = me.is_primary and not me.slot_count and lacks_term
     return is_waiting and not handoffs.recorded_slots(context.view, Stage.ACCEPTED, *YIELDING)
 
 
-def _why_ineligible(context: Context) -> str:
-    if context.myself.is_witness:
-        return "is a witness"
-    if not context.settings.keeps_layout:
-        return "lacks cluster-layout"
-    if context.health is Health.CUT_OFF:
-        return "cannot work with the other nodes on the client ports"
-    if context.health.is_broken:
-        return "has a disk error, or is stuck in a script"
-    if context.health is not Health.OK:
-        return "is loading, paused or in a long script"
-    if awaited := empty_restart.awaited_replicas(context):
-        return f"has restarted empty, and waits for its replica {awaited[0].id}. {IF_GONE}"
-    if context.settings.awaits_records:
-        return "has yet to catch up with the shared state"
-    return "may have been replaced" if cluster_state.may_be_replaced(context, context.now_ms) else ""
+def _attached_replicas(context: LayoutContext) -> set[str]:
+    """Return the IDs of the replicas that this primary has not detached (see detach.py).
 
-
-def _has_copy(context: Context) -> bool:
-    me, terms = context.myself, context.terms
-    if not (me.is_replica and context.has_shard_data and context.is_in_sync) or context.health.is_broken:
-        return False
-    return terms is None or terms.is_complete
-
-
-def _kept(context: Context) -> set[str]:
-    """A member has left when neither our marker nor the agreed one names it."""
-    kept, terms = (
-        {node.id for node in context.myself.replicas} - {context.controller.dismissed},
-        context.terms,
-    )
+    In durable mode, a replica stays attached while the shard's membership names it, either in our
+    replication stream or in the cluster record.
+    """
+    attached = {node.id for node in context.myself.replicas} - {context.controller.detached}
+    terms = context.terms
     if terms is not None and keepers.is_in_force(context.view):
-        kept |= (terms.recorded.ids if terms.recorded else terms.nodes) | (
-            terms.marker.ids if terms.marker else set()
-        )
-    return kept - {context.myself.id}
+        attached |= terms.recorded.ids if terms.recorded else terms.nodes
+        if terms.marker:
+            attached |= terms.marker.ids
+    return attached - {context.myself.id}
 
 
-def _relied_on(context: Context) -> set[str]:
-    """A new replica cannot stand in for a member until a write quorum has accepted it."""
-    me, terms = context.myself, context.terms
+def _needed_for_write_quorum(context: Context) -> set[str]:
+    """Return the IDs of the shard's members without which this durable primary has no write quorum.
+
+    A new replica cannot stand in for one of them until a write quorum has accepted it as a member.
+    """
+    me = context.myself
+    terms = context.terms
     if terms is None or terms.marker is None or not me.is_primary:
         return set()
     working = {me.id, *(node.id for node in me.replicas if node.is_working)}
     return {
-        node
+        node_id
         for members in terms.marker.members
-        for node in members.ids - {me.id}
-        if len(members.ids & working - {node}) < members.copies
+        for node_id in members.ids - {me.id}
+        if len((members.ids & working) - {node_id}) < members.copies
     }
 
 
+# The exchange
+
+
 def announce(context: Context, status: NodeStatus) -> None:
-    """Runs in each sweep. A node drops a status while it does not know the sender, and so asks later."""
+    """Send our status to each peer that lacks it, and ask for the statuses that we lack.
+
+    We have to ask, because a status is dropped if it arrives before we know its sender.
+    """
     for node in context.view.others():
-        if _heard(context, node) is None:
+        if _last_received(context, node) is None:
             exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=REPEAT_MS)
         else:
             exchange.tell(context, node, MODULE_ID, status)
 
 
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
-    """The next sweep answers a question."""
+    """Store a peer's status. If the peer asks for ours, make the next `announce` send it again."""
     with suppress(ValueError):
         link.status = NodeStatus.decode(message.payload)
     if message.kind == QUESTION and sender.link is not None:

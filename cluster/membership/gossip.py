@@ -49,7 +49,7 @@ def on_connected(context: Context, link_id: int) -> None:
     if link is None:
         return
     link.connected = True
-    if link.node is not None:  # otherwise it is for invitations or calls (see vacancies.py and discovery.py)
+    if link.node is not None:  # otherwise it is for invitations or hellos (see vacancies.py and discovery.py)
         link.node.was_connected = True
         send_ping(context, link.node, MessageType.MEET if link.node.meet else MessageType.PING)
 

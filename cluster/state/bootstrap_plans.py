@@ -1,4 +1,4 @@
-"""The plan of a founding, and a node's promises. The rules are in layout/bootstrap.py."""
+"""Bootstrap plans and promises, as nodes.conf stores them. The rules are in layout/bootstrap.py."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ from shoal.cluster.state.spec import format_layout, parse_layout
 
 
 class Endpoint(NamedTuple):
-    """A founding node, with its ports as a header has them."""
+    """A node's ID and address, as the header of its packets has them."""
 
     id: str
     ip: str
     port: int
+    """The client port: the one with TLS if the bus uses TLS."""
     bus_port: int
     secondary_port: int
+    """The other client port, or 0."""
 
     @property
     def address(self) -> Seed:
@@ -28,12 +30,14 @@ class Endpoint(NamedTuple):
 
 
 class BootstrapPlan(NamedTuple):
-    """A whole new cluster. `nodes` lists one shard after the other, each with its primary first."""
+    """The complete topology of a new cluster."""
 
     ballot: Term
+    """A number and the proposer's ID. It identifies the plan, and orders it among its rivals."""
     cluster_id: str
     layout: Layout
     nodes: tuple[Endpoint, ...]
+    """Exactly the nodes that the layout needs: shard by shard, each with its primary first."""
 
     @property
     def proposer(self) -> str:
@@ -41,7 +45,7 @@ class BootstrapPlan(NamedTuple):
 
     @property
     def ids(self) -> frozenset[str]:
-        return frozenset(seat.id for seat in self.nodes)
+        return frozenset(node.id for node in self.nodes)
 
     @property
     def shards(self) -> list[tuple[Endpoint, ...]]:
@@ -50,19 +54,25 @@ class BootstrapPlan(NamedTuple):
 
     @property
     def starters(self) -> tuple[Endpoint, ...]:
-        """The nodes that may be the first to carry it out. The proposer is one only if it is alone."""
-        return tuple(seat for seat in self.nodes if seat.id != self.proposer) or self.nodes
+        """The nodes that may be the first to install the plan. The proposer is one only if it is alone."""
+        return tuple(node for node in self.nodes if node.id != self.proposer) or self.nodes
 
     def __str__(self) -> str:
         return ",".join(map(str, (self.ballot, self.cluster_id, format_layout(self.layout), *self.nodes)))
 
 
 class Promises(NamedTuple):
-    """`plans` are those that may yet be carried out. A proposer lists its own once all have promised."""
+    """What an empty node has promised during a bootstrap."""
 
     ballot: Term = NO_TERM
-    """The node accepts no plan with a smaller one."""
+    """The greatest promised ballot. The node accepts no plan with a smaller one."""
     plans: tuple[BootstrapPlan, ...] = ()
+    """The plans that may yet be installed. A proposer lists its own only once all have promised it."""
+
+    @property
+    def latest(self) -> BootstrapPlan | None:
+        """The plan with the promised ballot, if the node holds it."""
+        return next((plan for plan in self.plans if plan.ballot == self.ballot), None)
 
     def __str__(self) -> str:
         return ";".join(map(str, (self.ballot, *self.plans)))
@@ -82,14 +92,14 @@ def parse_promises(text: str) -> Promises:
 def parse_plan(text: str) -> BootstrapPlan:
     ballot, cluster_id, layout, *nodes = text.split(",")
     plan = BootstrapPlan(
-        parse_term(ballot), parse_id(cluster_id), parse_layout(layout), tuple(map(_parse_seat, nodes))
+        parse_term(ballot), parse_id(cluster_id), parse_layout(layout), tuple(map(_parse_endpoint, nodes))
     )
     if not len(plan.nodes) == len(plan.ids) == plan.layout.nodes:
         raise ValueError("a plan does not have the nodes of its layout")
     return plan
 
 
-def _parse_seat(text: str) -> Endpoint:
+def _parse_endpoint(text: str) -> Endpoint:
     node_id, ip, *ports = text.split("/")
     port, bus_port, secondary_port = map(parse_port, ports)
     return Endpoint(parse_id(node_id), bus_address(ip), port, bus_port, secondary_port)

@@ -31,10 +31,8 @@ from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
-from shoal.cluster.state.layout_status import ControllerState
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
-from shoal.cluster.state.seeking import DiscoveryState
 from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
@@ -212,8 +210,6 @@ class Context:
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
         self.replacing = Replacing()
-        self.discovery = DiscoveryState()
-        self.controller = ControllerState()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0

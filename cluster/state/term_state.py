@@ -104,7 +104,7 @@ class TermState:
         self.copied: Marker | None = None
         self.recorded: Marker | None = None
         """The marker that this primary wants in the cluster record, and the last one that was agreed."""
-        self.dismissed = ""
+        self.detached = ""
         """A replica that this primary leaves out of the members, for the layout."""
         self.rival = NO_TERM
         self.rival_until_ms = 0

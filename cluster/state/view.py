@@ -15,6 +15,7 @@ from hashlib import sha256
 from typing import Final, NamedTuple
 
 from shoal.cluster.bus.messages import MessageType, NodeFlag
+from shoal.cluster.quorum import is_joint_majority, majority
 from shoal.cluster.slot_sets import (
     FEW_SLOTS,
     NO_SLOTS,
@@ -342,14 +343,14 @@ class ClusterView(Variables):
     def quorum(self) -> int:
         """How many voters are a majority. While the voters change, this is only a lower bound."""
         if self.voters.is_primaries:
-            return self.size // 2 + 1
-        return max(len(group) or self.size for group in self.voters.groups) // 2 + 1
+            return majority(self.size)
+        return majority(max(len(group) or self.size for group in self.voters.groups))
 
     def is_majority(self, voters: Collection[str]) -> bool:
         """Whether these voters are a majority. A primary's word still counts when it has lost its slots."""
         if self.voters.is_primaries:
             return len(voters) >= self.quorum
-        return all(2 * len(group.intersection(voters)) > len(group) for group in self.voter_groups)
+        return is_joint_majority(self.voter_groups, voters)
 
     def is_majority_where(self, condition: Callable[[Node], object]) -> bool:
         """Whether a majority of the voters meets the condition."""

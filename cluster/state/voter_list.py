@@ -34,6 +34,11 @@ class VoterList(NamedTuple):
         return frozenset().union(*self.groups)
 
     @property
+    def is_joint(self) -> bool:
+        """Whether a reconfiguration is under way, so that the list has both the old and the new group."""
+        return len(self.groups) > 1
+
+    @property
     def is_primaries(self) -> bool:
         """Whether only the primaries vote, as in Redis Cluster."""
         return self.groups == (PRIMARIES,)

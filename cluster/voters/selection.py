@@ -1,13 +1,11 @@
-"""Which nodes should vote, and which primary sees to it. No choice here can be unsafe (see reconfiguration.py)."""
+"""Chooses the voters."""
 
 from __future__ import annotations
 
+from shoal.cluster.quorum import MIN_VOTERS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.state.voter_list import PRIMARIES, Group
-
-MIN_VOTERS = 3
-"""Fewer voters survive no failure."""
 
 
 def is_small(view: ClusterView) -> bool:

@@ -7,12 +7,13 @@ from random import Random
 
 import pytest
 
-from shoal.cluster.layout.inventory import Group, Inventory, Member
+from shoal.cluster.layout.planning.inventory import Group, Inventory, Member
 from shoal.cluster.layout.planning.planner import plan
+from shoal.cluster.layout.planning.steps import Action
 from shoal.cluster.plans import even_ranges
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.state.layout_status import Action, NodeStatus
+from shoal.cluster.state.layout_status import NodeStatus
 
 TRIALS = 150
 

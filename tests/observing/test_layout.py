@@ -9,7 +9,7 @@ import pytest
 from shoal.cli.diagnosis.layout import unmet_layout
 from shoal.cli.observe.survey import Survey
 from shoal.cli.topology.migrations import Migration
-from shoal.cluster.state.layout_status import IS_BUSY
+from shoal.cluster.layout.planning.steps import IS_BUSY
 from shoal.cluster.state.record import Record
 from shoal.cluster.state.voter_list import VoterList
 from shoal.cluster.voters import keepers

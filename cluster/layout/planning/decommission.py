@@ -1,15 +1,15 @@
-"""Forgets the nodes that are lost, and those that were sent CLUSTER LEAVE.
+"""Plans the removal of lost nodes, and of nodes that were sent CLUSTER LEAVE.
 
 How it arises: a node does not return, or an operator wants it gone.
 Why it matters: it may have the last copy of some writes. And the source of a migration resumes when the
-target's whole shard is forgotten, although that may have served the slots since.
+target's whole shard is forgotten, although that shard may have served the slots since.
 The rule:
 - A node of a shard is forgotten once the primary answers, and has all its replicas without that node.
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
-- In durable mode, a primary may need the lost node to confirm writes. That node could then take over alone.
-  So it stays until the cluster record has barred it. While nodes of Shoal 0.3 keep a cluster from having that
-  record, its volume must seem gone instead: a new node is in its place.
+- In durable mode, a primary may need the lost node for its write quorum. That node could then take over
+  alone. So it stays until the cluster record has fenced it. A cluster with nodes of Shoal 0.3 has no record.
+  There, the node's volume must seem gone instead: a new node has its name or its address.
 Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
 """
 
@@ -17,57 +17,74 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.inventory import NO_STATUS, Group, Inventory, Member
-from shoal.cluster.state.layout_status import Action, Step
+from shoal.cluster.layout.planning.inventory import NO_STATUS, Group, Inventory, Member
+from shoal.cluster.layout.planning.steps import Action, Obstacle, Step
 
 
-def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
-    """The nodes of a shard that is drained leave afterwards, and need no replacement."""
+def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Obstacle]:
+    """Plan the next step for each lost or leaving node. In a draining shard, nodes leave after the drain."""
     for group in inventory.groups:
+        is_draining = group in draining
         for node in group.members:
-            if node.is_lost or (node.status.is_leaving and group not in draining):
-                yield _remove(inventory, group, node, is_drained=group in draining)
+            if node.is_lost or (node.status.is_leaving and not is_draining):
+                yield _decommission(inventory, group, node, is_draining=is_draining)
 
 
-def _remove(inventory: Inventory, group: Group, node: Member, *, is_drained: bool) -> Step | str:
-    primary = group.primary
-    if (node is primary or primary.status is NO_STATUS) and inventory.why_unsettled:
+def _decommission(inventory: Inventory, group: Group, node: Member, *, is_draining: bool) -> Step | Obstacle:
+    """Plan the next step that removes a node: hand over its slots, release its replicas, then forget it."""
+    is_primary = node is group.primary
+    needs_settled_slots = is_primary or group.primary.status is NO_STATUS
+    if needs_settled_slots and inventory.why_unsettled:
         return inventory.why_unsettled
-    if node is primary and group.slots:
+    if is_primary and group.slots:
         return _hand_over(group)
     if node.status.has_stray_keys:
         return f"{node.id} cannot leave, because it has keys"
-    if node is primary and group.replicas:
+    if is_primary and group.replicas:
         idle = [replica for replica in group.replicas if replica.is_idle]
         return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
-    if node is primary and node.is_lost and (short := _short_shard(inventory, node)):
-        return f"{node.id} stays until the shard of {short.primary.id} is complete"
+    return (
+        _why_data_needs(inventory, group, node, is_draining=is_draining)
+        or _why_quorum_needs(inventory, group, node)
+        or Step(Action.FORGET, other=node.id)
+    )
+
+
+def _why_data_needs(inventory: Inventory, group: Group, node: Member, *, is_draining: bool) -> Obstacle:
+    """Explain why the node's copy may still be needed. Empty if enough other copies exist."""
+    primary = group.primary
+    if node is primary and node.is_lost:  # it may have belonged to any shard
+        for shard in inventory.shards:
+            if len(shard.in_sync) < inventory.layout.replicas or shard.relies_on(node):
+                return f"{node.id} stays until the shard of {shard.primary.id} is complete"
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
         return f"{primary.id} {primary.status.why_ineligible}"
-    copies = group.in_sync if is_drained else group.copies
-    wanted = inventory.layout.replicas + (not (primary.is_active or is_drained))
+
+    copies = group.in_sync if is_draining else group.copies
+    required = inventory.layout.replicas
+    if not (primary.is_active or is_draining):
+        required += 1  # one of them will replace the primary
     if node.is_displaced:
-        wanted = min(wanted, 1)  # it holds no copy, and may hold up the drain that frees more nodes
-    if group.has_data and len(copies) < wanted:
+        required = min(required, 1)  # it holds no copy, and may block the drain that frees more nodes
+    if group.has_data and len(copies) < required:
         return f"{node.id} stays until its replacement has the data"
-    if group.relies_on(node) and (inventory.has_record or not node.is_displaced):
-        advice = (
-            ", so start that node or send CLUSTER FORGET" if node.is_lost and not inventory.has_record else ""
-        )
-        return f"{primary.id} confirms no write without {node.id}{advice}"
+    return ""
+
+
+def _why_quorum_needs(inventory: Inventory, group: Group, node: Member) -> Obstacle:
+    """Explain why the shard's write quorum or the voters still need the node. Empty if neither does."""
+    can_skip_fencing = node.is_displaced and not inventory.has_record
+    if group.relies_on(node) and not can_skip_fencing:
+        needs_operator = node.is_lost and not inventory.has_record
+        advice = ", so start that node or send CLUSTER FORGET" if needs_operator else ""
+        return f"{group.primary.id} confirms no write without {node.id}{advice}"
     if node.is_needed_for_quorum:
         return f"{node.id} stays, because there are too few other voters"
-    return Step(Action.FORGET, other=node.id)
+    return ""
 
 
-def _short_shard(inventory: Inventory, lost: Member) -> Group | None:
-    for shard in inventory.shards:
-        if len(shard.in_sync) < inventory.layout.replicas or shard.relies_on(lost):
-            return shard
-    return None
-
-
-def _hand_over(shard: Group) -> Step | str:
+def _hand_over(shard: Group) -> Step | Obstacle:
+    """Plan a manual failover from a leaving primary to an in-sync replica."""
     primary = shard.primary
     if not primary.is_eligible:
         return f"{primary.id} {primary.status.why_ineligible}"

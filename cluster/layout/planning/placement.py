@@ -1,77 +1,99 @@
-"""Fills the empty seats of the shards, and gathers the nodes for a new one.
+"""Places replicas in under-replicated shards, and assembles the nodes of a new shard.
 
-Only a spare takes a seat. If there is none, a replica that no shard needs becomes one first.
+Only a spare, which is an empty primary without replicas, can become a replica. If there is none, a surplus
+replica is first released from its shard, which makes it a spare.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.inventory import Group, Inventory, Member
-from shoal.cluster.state.layout_status import Action, Step
+from shoal.cluster.layout.planning.inventory import Group, Inventory, Member, count_by_zone
+from shoal.cluster.layout.planning.steps import Action, Obstacle, Step
 
 
-def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | str]:
-    """The shard with the fewest nodes comes first. One that is drained replaces only lost nodes."""
-    size = 1 + inventory.layout.replicas
-    counts = {shard: len(shard.active_members) for shard in inventory.groups if shard.has_data}
-    counts |= {shard: 1 + len(shard.replicas) for shard in draining}
-    for shard in sorted(counts, key=counts.__getitem__):
-        able = sum(node.id not in inventory.unsaved for node in shard.replicas)
-        if counts[shard] < size or able < inventory.durable_replicas:
-            yield _fill_seat(inventory, shard) or f"the shard of {shard.primary.id} needs another node"
-    if _wants_shard(inventory):
-        group = next_shard(inventory)
-        if (missing := size - _count_free_nodes(inventory)) > 0:
-            yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
-        elif group is None:
-            yield Step(Action.RELEASE, extras(inventory)[0].id)
-        elif len(group.active_members) < size:
-            yield _fill_seat(inventory, group) or f"the shard of {group.primary.id} needs another node"
+def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Obstacle]:
+    """Plan the missing replicas of the existing shards, and then those of a new shard."""
+    for shard in _under_replicated(inventory, draining):
+        yield _add_replica(inventory, shard)
+    if not _needs_new_shard(inventory):
+        return
+    group = next_shard(inventory)
+    missing = inventory.shard_size - _count_free_nodes(inventory)
+    if missing > 0:
+        yield f"a new shard needs {missing} more {'node' if missing == 1 else 'nodes'}"
+    elif group is None:
+        yield Step(Action.RELEASE, surplus_replicas(inventory)[0].id)
+    elif len(group.active_members) < inventory.shard_size:
+        yield _add_replica(inventory, group)
+
+
+def _under_replicated(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Group]:
+    """Yield the groups with data that need another replica, the smallest first.
+
+    A draining shard replaces its lost nodes, but not its leaving ones.
+    """
+    sizes = {group: len(group.active_members) for group in inventory.groups if group.has_data}
+    sizes |= {shard: 1 + len(shard.replicas) for shard in draining}
+    for group in sorted(sizes, key=lambda group: sizes[group]):
+        confirming_replicas = sum(node.id not in inventory.unsaved for node in group.replicas)
+        if sizes[group] < inventory.shard_size or confirming_replicas < inventory.durable_replicas:
+            yield group
 
 
 def next_shard(inventory: Inventory) -> Group | None:
-    """The group that gets slots next. One that has begun comes first, then a zone with few primaries."""
-    zones = Counter(shard.primary.status.zone for shard in inventory.shards)
+    """Choose the group that becomes the next shard, if the layout needs one.
+
+    Prefer a group that is importing already, then the largest, then a zone with few primaries.
+    """
+    if not _needs_new_shard(inventory):
+        return None
+    primaries = count_by_zone(shard.primary for shard in inventory.shards)
 
     def rank(group: Group) -> tuple[bool, int, int]:
-        return not group.primary.status.is_busy, -len(group.active_members), zones[group.primary.status.zone]
+        return not group.primary.status.is_busy, -len(group.active_members), primaries[group.primary.zone]
 
-    return min(_free_groups(inventory), key=rank, default=None) if _wants_shard(inventory) else None
-
-
-def _wants_shard(inventory: Inventory) -> bool:
-    return inventory.former_shards is not None and len(inventory.shards) < inventory.layout.shards
+    return min(_free_groups(inventory), key=rank, default=None)
 
 
-def _fill_seat(inventory: Inventory, group: Group) -> Step | str | None:
-    """Returns None if there is no node for it."""
-    if not group.primary.is_eligible:
-        return f"{group.primary.id} {group.primary.status.why_ineligible}"
-    if group.primary.status.working_replicas > len(group.others):
-        return f"{group.primary.id} has a replica that this node has yet to hear from"
-    for action, nodes in ((Action.REPLICATE, spares(inventory)), (Action.RELEASE, extras(inventory))):
-        if candidates := [node for node in nodes if node not in group.members]:
-            return Step(action, _choose(inventory, group, candidates).id, group.primary.id)
-    return None
+def _needs_new_shard(inventory: Inventory) -> bool:
+    return inventory.is_resharding and len(inventory.shards) < inventory.layout.shards
 
 
-def _choose(inventory: Inventory, group: Group, candidates: Sequence[Member]) -> Member:
-    """The zone that the group has least comes first, then the one that is hardest to place elsewhere.
+def _add_replica(inventory: Inventory, group: Group) -> Step | Obstacle:
+    """Plan one more replica for the group: attach a spare, or else release a surplus replica elsewhere."""
+    primary = group.primary
+    if not primary.is_eligible:
+        return f"{primary.id} {primary.status.why_ineligible}"
+    if primary.status.working_replicas > len(group.others):
+        return f"{primary.id} has a replica that this node has yet to hear from"
+    if spare := _best_candidate(inventory, group, spares(inventory)):
+        return Step(Action.REPLICATE, spare.id, primary.id)
+    if replica := _best_candidate(inventory, group, surplus_replicas(inventory)):
+        return Step(Action.RELEASE, replica.id, primary.id)
+    return f"the shard of {primary.id} needs another node"
 
-    That is the zone with the most nodes among the candidates and in the shards that have an empty seat.
+
+def _best_candidate(inventory: Inventory, group: Group, nodes: Sequence[Member]) -> Member | None:
+    """Choose a node from outside the group, in the zone where the group has the fewest members.
+
+    A tie goes to the zone that is hardest to place elsewhere: the one with the most nodes among the
+    candidates and in the under-replicated shards.
     """
-    own = Counter(member.status.zone for member in group.active_members)
-    crowd = Counter(node.status.zone for node in candidates)
+    candidates = [node for node in nodes if node not in group.members]
+    in_group = count_by_zone(group.active_members)
+    contention = count_by_zone(candidates)
     for shard in inventory.shards:
-        if len(shard.active_members) <= inventory.layout.replicas:
-            crowd.update(member.status.zone for member in shard.active_members)
-    return min(candidates, key=lambda node: (own[node.status.zone], -crowd[node.status.zone]))
+        if len(shard.active_members) < inventory.shard_size:
+            contention.update(member.zone for member in shard.active_members)
+    return min(candidates, key=lambda node: (in_group[node.zone], -contention[node.zone]), default=None)
+
+
+# Free nodes
 
 
 def _free_groups(inventory: Inventory) -> list[Group]:
-    """The groups that have no data, or only that of their first import."""
+    """Return the usable groups that have no data, or only that of their first import."""
     return [
         group
         for group in inventory.groups
@@ -81,47 +103,53 @@ def _free_groups(inventory: Inventory) -> list[Group]:
 
 
 def spares(inventory: Inventory) -> list[Member]:
+    """Return the idle primaries that have no slots, keys or replicas."""
     return [
         group.primary for group in _free_groups(inventory) if group.primary.is_idle and not group.replicas
     ]
 
 
-def extras(inventory: Inventory) -> list[Member]:
-    """The replicas of empty primaries, and those beyond the layout.
+def surplus_replicas(inventory: Inventory) -> list[Member]:
+    """Return the replicas that may be released: those of empty primaries, and those beyond the layout.
 
-    Replicas with different inventories may each take themselves for the extra one. Their primary decides.
+    With different inventories, two replicas may each take themselves for the surplus one. Their primary
+    decides between them (see detach.py).
 
-    A busy shard keeps its replicas, unless a durable one confirms nothing: a migration may wait for that.
+    A busy shard keeps its replicas, unless some durable shard lacks a write quorum. The migration that keeps
+    it busy may be waiting for exactly that quorum.
     """
-    nodes = [
-        node
-        for group in _free_groups(inventory)
-        if group.primary.is_idle
-        for node in group.active_members[1:]
-    ]
-    groups = (group for group in inventory.groups if group.has_data)
-    is_urgent = any(len(group.replicas) < inventory.durable_replicas for group in groups)
+    lacks_write_quorum = any(
+        group.has_data and len(group.replicas) < inventory.durable_replicas for group in inventory.groups
+    )
 
-    def is_free(node: Member) -> bool:
-        return node.is_eligible if is_urgent else node.is_idle
+    def is_available(node: Member) -> bool:
+        return node.is_eligible if lacks_write_quorum else node.is_idle
 
+    surplus: list[Member] = []
+    for group in _free_groups(inventory):
+        if group.primary.is_idle:
+            surplus += group.active_members[1:]
     for shard in inventory.shards:
-        if is_free(shard.primary) and shard.primary.is_active:
-            beyond = _zone_by_zone(shard)[inventory.layout.replicas :]
-            nodes += [node for node in beyond if node.status.may_move and not shard.relies_on(node)]
-    return list(filter(is_free, nodes))
+        if is_available(shard.primary) and shard.primary.is_active:
+            beyond_layout = _copies_by_diversity(shard)[inventory.layout.replicas :]
+            surplus += [node for node in beyond_layout if node.status.may_move and not shard.relies_on(node)]
+    return [node for node in surplus if is_available(node)]
 
 
-def _zone_by_zone(shard: Group) -> list[Member]:
-    """The copies, with each zone's first node before any zone's second."""
-    seen, turns = Counter([shard.primary.status.zone]), {}
+def _copies_by_diversity(shard: Group) -> list[Member]:
+    """Sort the shard's in-sync replicas so that each zone's first node comes before any zone's second."""
+    seen = count_by_zone([shard.primary])
+    rank_in_zone = {}
     for node in shard.copies:
-        turns[node] = seen[node.status.zone]
-        seen[node.status.zone] += 1
-    return sorted(turns, key=turns.__getitem__)
+        rank_in_zone[node] = seen[node.zone]
+        seen[node.zone] += 1
+    return sorted(rank_in_zone, key=lambda node: rank_in_zone[node])
 
 
 def _count_free_nodes(inventory: Inventory) -> int:
-    """The replicas of an idle group are among the extras."""
-    sizes = [1 if group.primary.is_idle else len(group.active_members) for group in _free_groups(inventory)]
-    return sum(sizes) + len(extras(inventory))
+    """Count the nodes that a new shard could use."""
+    count = len(surplus_replicas(inventory))
+    for group in _free_groups(inventory):
+        # The replicas of an idle group are counted as surplus already.
+        count += 1 if group.primary.is_idle else len(group.active_members)
+    return count

@@ -1,44 +1,40 @@
-"""The next step towards the layout, as a pure function of the inventory.
+"""Computes the next step towards the layout, as a pure function of the inventory.
 
 How it arises: nodes fail, arrive and leave, and the layout changes. There is no operator.
-Why it matters: one node in charge would need an election, and would give orders on old news.
-The rule: every node plans. A step names its actor, and only the actor takes it, on its own inventory. Equal
-inventories give equal steps, so there is usually one actor. Two may waste work, but each step is safe alone:
-slots move by atomic migration, roles by manual failover, and a copy goes only while others exist.
-Why it ends: staffing fills a seat, removal takes away a node, and resizing moves slots in one direction.
-Whatever two actors overdo is an extra replica, or a shard that the same rules then drain.
-
-Each rule yields the steps that it could take now, and the reasons for which others must wait.
+Why it matters: a single controller would need a leader election, and would give orders from stale state.
+The rule: every node plans. A step names its actor, and only the actor applies it, from its own inventory.
+Equal inventories give equal steps, so there is usually one actor. Two may waste work, but each step is safe
+alone: slots move by atomic migration, roles by manual failover, and a copy goes only while others exist.
+Why it ends: placement adds a missing replica, decommissioning removes a node, and resharding moves slots in
+one direction. If two actors overshoot, the result is a surplus replica, or a shard that is then drained.
 """
 
 from __future__ import annotations
 
-from itertools import chain
-
-from shoal.cluster.layout.inventory import NO_OWNER, Inventory
 from shoal.cluster.layout.planning import decommission, placement, resharding, zone_spread
+from shoal.cluster.layout.planning.inventory import NO_OWNER, Inventory
+from shoal.cluster.layout.planning.steps import LayoutPlan, Obstacle, Step
 from shoal.cluster.settings import IF_GONE
-from shoal.cluster.state.layout_status import LayoutPlan, Step
 
 
 def plan(inventory: Inventory) -> LayoutPlan:
+    """Run the rules in the order of their priority, and return the first step and the first obstacle."""
     draining = resharding.shards_to_drain(inventory)
-    outcomes = list(
-        chain(
-            _lost_shards(inventory),
-            zone_spread.replica_steps(inventory),
-            placement.steps(inventory, draining),
-            decommission.steps(inventory, draining),
-            resharding.steps(inventory, draining, placement.next_shard(inventory)),
-            zone_spread.primary_steps(inventory),
-        )
-    )
+    outcomes: list[Step | Obstacle] = [
+        *_lost_shards(inventory),
+        *zone_spread.replica_steps(inventory),
+        *placement.steps(inventory, draining),
+        *decommission.steps(inventory, draining),
+        *resharding.steps(inventory, draining, placement.next_shard(inventory)),
+        *zone_spread.primary_steps(inventory),
+    ]
     step = next((each for each in outcomes if isinstance(each, Step)), None)
-    obstacle = next((each for each in outcomes if isinstance(each, str)), "")
+    obstacle = next((each for each in outcomes if isinstance(each, Obstacle)), "")
     return unless_paused(inventory, step, obstacle)
 
 
-def unless_paused(inventory: Inventory, step: Step | None, obstacle: str = "") -> LayoutPlan:
+def unless_paused(inventory: Inventory, step: Step | None, obstacle: Obstacle = "") -> LayoutPlan:
+    """Build a plan with this step. It is paused if any node has `cluster-layout-paused`."""
     for group in inventory.groups:
         for member in group.members:
             if member.status.is_paused:
@@ -46,11 +42,13 @@ def unless_paused(inventory: Inventory, step: Step | None, obstacle: str = "") -
     return LayoutPlan(step, obstacle)
 
 
-def _lost_shards(inventory: Inventory) -> list[str]:
-    """Only a replica's election, an operator or recovery.py gives their slots away."""
-    lost = [
+def _lost_shards(inventory: Inventory) -> list[Obstacle]:
+    """Report slots without a live owner. Only an election, an operator or recovery.py reassigns them."""
+    obstacles = [
         f"{shard.primary.id} has failed, and no replica has taken over its slots. {IF_GONE}"
         for shard in inventory.shards
         if shard.primary.is_lost
     ]
-    return lost or ([] if inventory.covers_all_slots else [f"{NO_OWNER}. {IF_GONE}"])
+    if not obstacles and not inventory.covers_all_slots:
+        return [f"{NO_OWNER}. {IF_GONE}"]
+    return obstacles

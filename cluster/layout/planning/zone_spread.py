@@ -1,103 +1,128 @@
-"""Restores the spread over the zones: that of each shard's nodes, and that of the primaries.
+"""Plans the steps that spread each shard's nodes, and the primaries, over the availability zones.
 
-How it arises: failovers move the primaries, and an empty seat goes to whichever spare comes first.
+How it arises: failovers move the primaries, and a lost replica is replaced by whichever spare comes first.
 Why it matters: the loss of one zone could take all nodes of a shard, or half of the primaries.
 The rule:
-- A spare joins a shard that has two more nodes in another zone than in the spare's. One of those is then an
-  extra replica. If no spare is in the right zone, one first relieves a replica that is.
-- The last spare does so before it takes the last empty seat, because afterwards no copy is to spare.
-- Without a spare, a shard lets a replica go first, but only if it can do without that copy.
-- While a zone has half of the primaries, they hand over towards a zone that has at least two fewer.
-Why it ends: no exchange makes a shard less even. Each step follows a shortest path to one that makes a shard,
+- A spare joins a shard that has two more nodes in another zone than in the spare's. One of those is then a
+  surplus replica. If no spare is in the right zone, one first *swaps* with a replica that is: it joins that
+  replica's shard, which releases the replica as the next spare.
+- The last spare does so before it fills the last vacancy, because afterwards no node is free to swap.
+- Without a spare, a shard releases a replica first, but only if it can do without that copy.
+- While a zone has half of the primaries, they fail over towards a zone that has at least two fewer.
+Why it ends: no swap makes a shard less even. Each step follows a shortest path to one that makes a shard,
 or the primaries, more even.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from typing import TypeAlias
 
-from shoal.cluster.layout.inventory import Group, Inventory, Member
 from shoal.cluster.layout.planning import placement
-from shoal.cluster.state.layout_status import Action, Step
-from shoal.cluster.voters.selection import MIN_VOTERS
+from shoal.cluster.layout.planning.inventory import Group, Inventory, Member, count_by_zone
+from shoal.cluster.layout.planning.steps import Action, Step
+from shoal.cluster.quorum import MIN_VOTERS, majority
 
-Targets = dict[str, Group]
+Targets: TypeAlias = dict[str, Group]
 """For each zone, the shard that a spare from there should join. The shortest paths come first."""
+Retained: TypeAlias = dict[Group, list[Member]]
+"""For each shard that can swap, the members that it has without its surplus replicas."""
 
 
-def _zones(members: Iterable[Member]) -> Counter[str]:
-    return Counter(member.status.zone for member in members)
-
-
-def _is_at_rest(inventory: Inventory) -> bool:
-    return inventory.former_shards is None and not inventory.why_unsettled
+def _slots_are_stable(inventory: Inventory) -> bool:
+    return not inventory.is_resharding and not inventory.why_unsettled
 
 
 # Replicas
 
 
 def replica_steps(inventory: Inventory) -> Iterator[Step]:
-    size = 1 + inventory.layout.replicas
-    if size == 1 or not _is_at_rest(inventory):
+    """Plan the moves of replicas that spread each shard more evenly over the zones."""
+    size = inventory.shard_size
+    if size == 1 or not _slots_are_stable(inventory):
         return
-    short = [shard for shard in inventory.shards if len(shard.active_members) < size]
-    full = [shard for shard in inventory.shards if len(shard.active_members) >= size and _is_steady(shard)]
+    shards = inventory.shards
     spares = placement.spares(inventory)
-    free_count = len(spares) + sum(max(len(shard.active_members) - size, 0) for shard in inventory.shards)
-    if short and not (free_count == len(short) == 1 and _can_wait(inventory, short[0])):
+    free_count = len(spares) + sum(max(len(shard.active_members) - size, 0) for shard in shards)
+    undersized = [shard for shard in shards if len(shard.active_members) < size]
+    if undersized and not _can_delay_repair(inventory, undersized, free_count):
         return
-    free = spares + [
-        node for shard in full if len(shard.active_members) > size for node in _releasable(shard)
-    ]
-    zones = sorted(_zones([*spares, *(node for shard in full for node in shard.active_members)]))
-    cores = {shard: _core(shard, size) for shard in full}
-    goals = [{zone: shard for shard, core in cores.items() for zone in _better_zones(core, zones)}]
-    for shard in short:
-        counts = _zones(shard.active_members)
-        goals += [{zone: shard for zone in zones if counts[zone] == count} for count in range(size)]
-    for goal in goals:
-        for zone, shard in _with_detours(goal, cores, zones).items():
-            for node in (node for node in free if node.status.zone == zone):
-                yield Step(Action.REPLICATE if node in spares else Action.RELEASE, node.id, shard.primary.id)
-                return
-    for shard in full:
-        if not free_count:
-            yield from _begin_exchange(inventory, shard, cores, zones)
-        elif len(shard.active_members) > size:
-            yield from _thin_out(inventory, shard)
+
+    complete = [shard for shard in shards if len(shard.active_members) >= size and _is_steady(shard)]
+    oversized = [shard for shard in complete if len(shard.active_members) > size]
+    free = spares + [node for shard in oversized for node in _releasable(shard)]
+    placed = [node for shard in complete for node in shard.active_members]
+    zones = sorted({node.zone for node in spares + placed})
+    retained = {shard: _without_surplus(shard, size) for shard in complete}
+
+    for goal in _goals(retained, undersized, zones, size):
+        if step := _move_free_node(_extend_by_swaps(goal, retained, zones), free, spares):
+            yield step
+            return
+    if free_count:
+        for shard in oversized:
+            yield from _break_up_single_zone_quorum(inventory, shard)
+    else:
+        for shard in complete:
+            yield from _release_for_swap(inventory, shard, retained, zones)
 
 
-def _is_steady(shard: Group) -> bool:
-    """A replica that loads its first copy is unfit, but we know its zone."""
-    primary = shard.primary
-    knows_all = primary.status.working_replicas <= len(shard.others) and "" not in _zones(
-        shard.active_members
-    )
-    return primary.is_idle and primary.is_active and knows_all
-
-
-def _can_wait(inventory: Inventory, shard: Group) -> bool:
-    """Whether it lacks only one node, and takes writes without that."""
-    lacks_one = len(shard.active_members) == inventory.layout.replicas
+def _can_delay_repair(inventory: Inventory, undersized: Sequence[Group], free_count: int) -> bool:
+    """Whether one free node is left for one vacancy, in a shard that accepts writes while it waits."""
+    if free_count != 1 or len(undersized) != 1:
+        return False
+    shard = undersized[0]
+    lacks_one = len(shard.active_members) == inventory.shard_size - 1
     return lacks_one and _is_steady(shard) and len(shard.replicas) >= inventory.durable_replicas
 
 
+def _is_steady(shard: Group) -> bool:
+    """Whether the primary is idle and stays, and we know all members' zones. Replicas may be syncing."""
+    primary = shard.primary
+    knows_all_replicas = primary.status.working_replicas <= len(shard.others)
+    knows_all_zones = all(node.zone for node in shard.active_members)
+    return primary.is_idle and primary.is_active and knows_all_replicas and knows_all_zones
+
+
+def _goals(
+    retained: Retained, undersized: Sequence[Group], zones: Sequence[str], size: int
+) -> Iterator[Targets]:
+    """Yield the placements, best first: even out a shard, then fill a vacancy from its rarest zones."""
+    yield {zone: shard for shard, members in retained.items() for zone in _better_zones(members, zones)}
+    for shard in undersized:
+        counts = count_by_zone(shard.active_members)
+        for count in range(size):
+            yield {zone: shard for zone in zones if counts[zone] == count}
+
+
+def _move_free_node(targets: Targets, free: Sequence[Member], spares: Sequence[Member]) -> Step | None:
+    """Send a free node to the first target that wants its zone. A replica has to be released first."""
+    for zone, shard in targets.items():
+        for node in free:
+            if node.zone == zone:
+                action = Action.REPLICATE if node in spares else Action.RELEASE
+                return Step(action, node.id, shard.primary.id)
+    return None
+
+
 def _most_crowded(members: Sequence[Member]) -> list[Member]:
-    """Of the replicas that may move, those whose zone has the most members. The primary is the first."""
-    counts, movable = _zones(members), [node for node in members[1:] if node.status.may_move]
-    most = max((counts[node.status.zone] for node in movable), default=0)
-    return [node for node in movable if counts[node.status.zone] == most]
+    """Return the movable replicas whose zone has the most members. `members[0]` is the primary."""
+    counts = count_by_zone(members)
+    movable = [node for node in members[1:] if node.status.may_move]
+    most = max((counts[node.zone] for node in movable), default=0)
+    return [node for node in movable if counts[node.zone] == most]
 
 
 def _releasable(shard: Group) -> list[Member]:
-    if shard.copies != shard.active_members[1:] or not all(node.is_idle for node in shard.copies):
+    """Return the replicas in crowded zones that the shard could release. All must be in sync and idle."""
+    all_in_sync = shard.copies == shard.active_members[1:]
+    if not all_in_sync or not all(node.is_idle for node in shard.copies):
         return []
     return [node for node in _most_crowded(shard.active_members) if not shard.relies_on(node)]
 
 
-def _core(shard: Group, size: int) -> list[Member]:
-    """The shard without its extra replicas."""
+def _without_surplus(shard: Group, size: int) -> list[Member]:
+    """Return the members that remain if the shard shrinks to `size`, starting in its most crowded zones."""
     members = shard.active_members
     while len(members) > size and (crowded := _most_crowded(members)):
         members.remove(crowded[-1])
@@ -105,43 +130,57 @@ def _core(shard: Group, size: int) -> list[Member]:
 
 
 def _better_zones(members: Sequence[Member], zones: Sequence[str]) -> list[str]:
-    counts = _zones(members)
-    most = max((counts[node.status.zone] for node in _most_crowded(members)), default=0)
+    """Return the zones with at least two members fewer than the most crowded one. A move there evens out."""
+    counts = count_by_zone(members)
+    most = max((counts[node.zone] for node in _most_crowded(members)), default=0)
     return [zone for zone in zones if counts[zone] + 1 < most] if most > 1 else []
 
 
-def _with_detours(goal: Targets, cores: dict[Group, list[Member]], zones: Sequence[str]) -> Targets:
-    """Adds the zones whose spare could relieve a replica from a wanted zone."""
-    targets, queue = dict(goal), list(goal)
+def _extend_by_swaps(goal: Targets, retained: Retained, zones: Sequence[str]) -> Targets:
+    """Add the zones whose spare could free a replica in a wanted zone, through one swap or several.
+
+    This is a breadth-first search from the goal's zones. Its edges are the swaps that make no shard worse.
+    """
+    targets = dict(goal)
+    queue = list(goal)
     for wanted in queue:
-        for shard, core in cores.items() if len(targets) < len(zones) else ():
-            if wanted in _zones(_most_crowded(core)):
-                counts = _zones(core)
+        if len(targets) >= len(zones):
+            break
+        for shard, members in retained.items():
+            if any(node.zone == wanted for node in _most_crowded(members)):
+                counts = count_by_zone(members)
                 found = [zone for zone in zones if zone not in targets and counts[zone] < counts[wanted]]
                 targets |= dict.fromkeys(found, shard)
                 queue.extend(found)
     return targets
 
 
-def _begin_exchange(
-    inventory: Inventory, shard: Group, cores: dict[Group, list[Member]], zones: Sequence[str]
+def _release_for_swap(
+    inventory: Inventory, shard: Group, retained: Retained, zones: Sequence[str]
 ) -> Iterator[Step]:
-    """The replica's zone must have more of the shard than any other, so that no successor is worse."""
-    needed = max(inventory.durable_replicas, 0 if inventory.allows_data_loss else 1)
+    """Without a free node, release a replica of an uneven shard if swaps can bring back a better one."""
+    min_copies = max(inventory.durable_replicas, 0 if inventory.allows_data_loss else 1)
     goal = dict.fromkeys(_better_zones(shard.active_members, zones), shard)
-    if goal and len(shard.copies) > needed:
-        others = {other: core for other, core in cores.items() if other is not shard}
-        (zone, most), *rest = _zones(shard.active_members).most_common()
-        if all(count < most for _, count in rest) and zone in _with_detours(goal, others, zones):
-            yield from (Step(Action.RELEASE, n.id) for n in _releasable(shard) if n.status.zone == zone)
+    if not goal or len(shard.copies) <= min_copies:
+        return
+    (crowded_zone, most), *other_zones = count_by_zone(shard.active_members).most_common()
+    if any(count == most for _, count in other_zones):
+        return  # a replacement from that other zone would make the shard less even
+    other_shards = {other: members for other, members in retained.items() if other is not shard}
+    if crowded_zone in _extend_by_swaps(goal, other_shards, zones):
+        yield from (Step(Action.RELEASE, node.id) for node in _releasable(shard) if node.zone == crowded_zone)
 
 
-def _thin_out(inventory: Inventory, shard: Group) -> Iterator[Step]:
-    """A zone that can confirm writes alone leaves no takeover quorum behind."""
-    counts = _zones(shard.active_members)
-    if len(counts) * inventory.durable_replicas > inventory.layout.replicas:
+def _break_up_single_zone_quorum(inventory: Inventory, shard: Group) -> Iterator[Step]:
+    """Release surplus replicas from a zone that holds a whole durable write quorum.
+
+    If that zone failed, the other members could not be sure to have all writes, and none could take over.
+    """
+    counts = count_by_zone(shard.active_members)
+    is_avoidable = len(counts) * inventory.durable_replicas >= inventory.shard_size
+    if is_avoidable:
         for node in _releasable(shard):
-            if counts[node.status.zone] > inventory.durable_replicas:
+            if counts[node.zone] > inventory.durable_replicas:
                 yield Step(Action.RELEASE, node.id)
 
 
@@ -149,21 +188,37 @@ def _thin_out(inventory: Inventory, shard: Group) -> Iterator[Step]:
 
 
 def primary_steps(inventory: Inventory) -> Iterator[Step]:
-    """A path may lead through several zones. Its last handover comes first, and makes room for the next."""
+    """Plan manual failovers out of a zone whose loss would leave no majority of the primaries.
+
+    A breadth-first search finds a chain of failovers to a zone with at least two primaries fewer. The last
+    failover of the chain is planned first, and makes room for the one before it.
+    """
+    if not _can_move_primaries(inventory):
+        return
+    shards = inventory.shards
+    counts = count_by_zone(shard.primary for shard in shards)
+    queue = [zone for zone, count in counts.items() if len(shards) - count < majority(len(shards))]
+    if not queue:
+        return
+    most = counts[queue[0]]
+    for zone in queue:
+        for shard in (shard for shard in shards if shard.primary.zone == zone):
+            for replica in sorted(shard.copies, key=lambda node: counts[node.zone]):
+                if not replica.status.may_lead or replica.zone in queue:
+                    continue
+                if counts[replica.zone] + 1 < most:
+                    yield Step(Action.SPREAD, shard.primary.id, replica.id)
+                queue.append(replica.zone)
+
+
+def _can_move_primaries(inventory: Inventory) -> bool:
+    """Whether there are enough shards and zones to survive a zone's loss, and nothing else is changing."""
     shards = inventory.shards
     nodes = [node for shard in shards for node in (shard.primary, *shard.replicas)]
-    if min(len(shards), len(_zones(nodes))) < MIN_VOTERS or not _is_at_rest(inventory):
-        return
-    if not all(node.is_idle and node.is_active for node in nodes) or any(
-        s.copies != s.replicas for s in shards
-    ):
-        return
-    counts = _zones(shard.primary for shard in shards)
-    queue = [zone for zone, count in counts.items() if 2 * count >= len(shards)]
-    for zone in queue:
-        for shard in (shard for shard in shards if shard.primary.status.zone == zone):
-            for replica in sorted(shard.copies, key=lambda node: counts[node.status.zone]):
-                if replica.status.may_lead and replica.status.zone not in queue:
-                    if counts[replica.status.zone] + 1 < counts[queue[0]]:
-                        yield Step(Action.SPREAD, shard.primary.id, replica.id)
-                    queue.append(replica.status.zone)
+    return (
+        len(shards) >= MIN_VOTERS
+        and len(count_by_zone(nodes)) >= MIN_VOTERS
+        and _slots_are_stable(inventory)
+        and all(node.is_idle and node.is_active for node in nodes)
+        and all(shard.copies == shard.replicas for shard in shards)
+    )

@@ -206,8 +206,8 @@ class Confirmations(Tally):
         nodes = self._view.nodes
         working = self.working_replicas & self._acknowledged.keys() & state.nodes
         ids = {self._view.myself.id, *working, *(current.ids & nodes_in_shard(self._view, state))}
-        if len(working - {state.dismissed}) >= self._copies - 1:
-            ids.discard(state.dismissed)
+        if len(working - {state.detached}) >= self._copies - 1:
+            ids.discard(state.detached)
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
         spare = max(len(ids) - (2 * self._copies - 1), 0)
         return Members(frozenset(ids.difference(failed[:spare])), self._copies)

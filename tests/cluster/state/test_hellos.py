@@ -7,11 +7,12 @@ from random import Random
 
 import pytest
 
+from shoal.cluster.layout.hello import Hello, Phase
+from shoal.cluster.layout.specs import SpecNotice
 from shoal.cluster.settings import Layout, Seed
 from shoal.cluster.state.bootstrap_plans import BootstrapPlan, Endpoint, Promises
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.seeking import Hello, Phase
-from shoal.cluster.state.spec import Spec, SpecNotice
+from shoal.cluster.state.spec import Spec
 
 A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
 SPEC = Spec(Term(2, A), "c" * 40, LAYOUT)

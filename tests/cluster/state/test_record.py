@@ -10,13 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from shoal.cluster.layout.specs import SpecNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, Watermark, floor_at, parse_record
-from shoal.cluster.state.spec import Spec, SpecNotice
+from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.voter_list import FIRST_LIST, VoterList
 
 A, B = "a" * 40, "b" * 40

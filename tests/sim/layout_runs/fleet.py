@@ -11,8 +11,8 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any
 
+from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.layout_status import LayoutPlan
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node

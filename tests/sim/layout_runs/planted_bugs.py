@@ -8,7 +8,7 @@ from pytest import MonkeyPatch
 
 from shoal.cluster.durable import terms
 from shoal.cluster.layout import bootstrap, detach, discovery
-from shoal.cluster.layout.inventory import Group
+from shoal.cluster.layout.planning.inventory import Group
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES
 from shoal.cluster.state.saved import SavedConfig
@@ -20,11 +20,11 @@ from tests.sim.layout_runs.trial import Trial
     "two clusters", trial=lambda seed: next(each for each in map(Trial, count(20 * seed)) if each.scales_out)
 )
 def bootstrap_by_a_majority(patch: MonkeyPatch) -> None:
-    silent = bootstrap._unreachable_addresses
+    genuine = bootstrap._unreachable_addresses
 
     def unless_most_answer(context, expected):
         has_majority = 2 * len(discovery.peers(context)) > len(expected)
-        return iter(()) if has_majority else silent(context, expected)
+        return iter(()) if has_majority else genuine(context, expected)
 
     patch.setattr(bootstrap, "_unreachable_addresses", unless_most_answer)
 

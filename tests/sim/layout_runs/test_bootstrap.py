@@ -124,7 +124,7 @@ def test_a_plan_has_the_new_address_of_a_proposer_that_has_moved():
     for node in fleet.nodes:
         fleet.restart(node, moves=True, cluster_layout=Layout(2, 0))
     fleet.run_until(lambda: fleet.nodes[0].view.promises.plans, "a plan is promised", every_ms=1)
-    assert {seat.ip for seat in fleet.nodes[0].view.promises.plans[0].nodes} == set(fleet.hosts())
+    assert {node.ip for node in fleet.nodes[0].view.promises.plans[0].nodes} == set(fleet.hosts())
 
 
 # Obstacles

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.durable import terms
+from shoal.cluster.layout.specs import SpecNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_records import Stage
-from shoal.cluster.state.spec import SpecNotice
 from shoal.cluster.voters import keepers
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.test_controller import LONG_MS, obstacle, replica_of, three_shards

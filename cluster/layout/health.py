@@ -1,0 +1,71 @@
+"""Node health, as the layout uses it.
+
+A node's peers judge whether it is alive, from the failure detector:
+
+- *working*: connected, and neither PFAIL nor FAIL (`Node.is_working`).
+- *timed out*: PFAIL or FAIL, and its time for a quick restart is over (`Node.has_timed_out`).
+- *lost*: timed out, with evidence beyond our own timer. Only a lost node is replaced.
+
+The node itself judges whether it is useful, and reports that in its status:
+
+- *eligible*: it can take part in a step.
+- *has a copy*: it is an in-sync replica, and counts towards its shard's redundancy.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.failover import cluster_state, empty_restart
+from shoal.cluster.sentinel import reports
+from shoal.cluster.settings import IF_GONE
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Health
+from shoal.cluster.state.view import ClusterView, Node
+
+# Any node
+
+
+def working_nodes(view: ClusterView) -> list[Node]:
+    """Return the nodes that are connected and not suspected of failure, including this one."""
+    return [node for node in view.nodes.values() if node.is_working]
+
+
+def is_lost(node: Node) -> bool:
+    """Whether a node has timed out, and either a quorum has marked it FAIL or it has lost its address."""
+    return node.has_timed_out and (node.fail or node.noaddr)
+
+
+def cannot_save_config(context: Context, node: Node) -> bool:
+    """Whether a node has reported that it cannot save nodes.conf. It then confirms no durable write."""
+    return reports.health_of(context, node) is Health.UNSAVED
+
+
+# This node
+
+
+def why_ineligible(context: Context) -> str:
+    """Explain why this node cannot take part in a step, worded to follow its ID. Empty if it can."""
+    if context.myself.is_witness:
+        return "is a witness"
+    if not context.settings.keeps_layout:
+        return "lacks cluster-layout"
+    if context.health is Health.CUT_OFF:
+        return "cannot work with the other nodes on the client ports"
+    if context.health.is_broken:
+        return "has a disk error, or is stuck in a script"
+    if context.health is not Health.OK:
+        return "is loading, paused or in a long script"
+    if awaited := empty_restart.awaited_replicas(context):
+        return f"has restarted empty, and waits for its replica {awaited[0].id}. {IF_GONE}"
+    if context.settings.awaits_records:
+        return "has yet to catch up with the shared state"
+    if cluster_state.may_be_replaced(context, context.now_ms):
+        return "may have been replaced"
+    return ""
+
+
+def has_copy(context: Context) -> bool:
+    """Whether this node is an in-sync replica. In durable mode, it must have each write that it confirmed."""
+    is_in_sync = context.myself.is_replica and context.has_shard_data and context.is_in_sync
+    if not is_in_sync or context.health.is_broken:
+        return False
+    return context.terms is None or context.terms.is_complete
