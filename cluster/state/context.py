@@ -141,6 +141,7 @@ class Reconfiguration:
     """This process's part in changing the voters, or the keepers (see reconfiguration.py)."""
 
     own_ballot: Ballot | None = None
+    """The last ballot that this process has taken."""
     next_ballot_ms: int = 0
     """Until then, we let the latest ballot work, and take none of our own."""
     is_forced: bool = False

@@ -1,6 +1,7 @@
 """The cluster record: what a node must know before it leads a durable shard or claims migrated slots.
 
-Each part only grows. So nodes that merge their copies in any order end equal. See voters/keepers.py.
+It is a state-based CRDT: each part only grows, so copies converge in whatever order they are merged.
+voters/keepers.py replicates it.
 """
 
 from __future__ import annotations
@@ -35,26 +36,33 @@ CACHED_COPIES = 4
 
 
 class ShardEntry(NamedTuple):
-    """A durable shard's greatest term, and the marker that last began a term or changed the members."""
+    """What fences the stale nodes of one durable shard."""
 
     term: Term = NO_TERM
+    """The greatest term in which a node has tried to lead the shard."""
     position: Position = NO_POSITION
+    """Where in the replication stream a term last began or the members changed. Nodes behind are fenced."""
     members: frozenset[str] = frozenset()
-    """Those of that marker, except any that have left the shard since."""
+    """The IDs of the shard's members at that position, except any that have left the shard since."""
 
     def merge(self, other: ShardEntry) -> ShardEntry:
+        """Keep the greater term and position. At equal positions, a member's removal wins."""
         position = max(self.position, other.position)
         members = (each.members for each in (self, other) if each.position == position)
         return ShardEntry(max(self.term, other.term), position, frozenset.intersection(*members))
 
 
 class Move(NamedTuple):
-    """The latest migration of some slots. The target's config epoch tells a primary from its successor."""
+    """The latest migration of some slots. It fences the earlier ones."""
 
     epoch: int
+    """The epoch of the migration's handoff."""
     target_epoch: int
+    """The target's config epoch, which tells a primary from its successor."""
     source_shard: str
+    """The ID of the source's shard. Empty for a floor, and after a migration key by key."""
     slots: int
+    """The slots, as a bit set."""
 
 
 def floor_at(epoch: int) -> Move:
@@ -88,13 +96,18 @@ class _Moves(tuple[Move, ...]):
 
 
 class Record(NamedTuple):
-    """In `keepers`, the empty group means that there are none. `epoch` shows how recent a copy is."""
+    """A copy of the cluster record, or an update that has only the parts to be merged into one."""
 
     shards: Mapping[str, ShardEntry] = MappingProxyType({})
+    """The entries of the durable shards, by shard ID."""
     moves: tuple[Move, ...] = ()
+    """The latest migrations, newest first. A slot is in at most one."""
     epoch: int = 0
+    """The greatest current epoch in which a node has asked to claim slots."""
     keepers: VoterList = FIRST_LIST
+    """The nodes of which a quorum must save each update. Here, an empty group means nobody."""
     ballot: Ballot = NO_TERM
+    """The greatest known ballot for a change of `keepers`."""
 
     @property
     def has_started(self) -> bool:
@@ -113,23 +126,30 @@ class Record(NamedTuple):
         return self.shards.get(shard, _NO_ENTRY)
 
     def merge(self, other: Record) -> Record:
-        news = {
-            key: self.entry(key).merge(new) for key, new in other.shards.items() if new != self.entry(key)
+        """Return the record that has the newer value of each part. Unchanged parts keep their identity."""
+        changed = {
+            shard: self.entry(shard).merge(entry)
+            for shard, entry in other.shards.items()
+            if entry != self.entry(shard)
         }
-        has_moves = other.moves[0] in self.moves if len(other.moves) == 1 else other.moves in ((), self.moves)
+        if len(other.moves) == 1:
+            has_moves = other.moves[0] in self.moves
+        else:
+            has_moves = other.moves in ((), self.moves)
         return Record(
-            {**self.shards, **news} if news else self.shards,
-            self.moves if has_moves else _latest((*self.moves, *other.moves)),
-            max(self.epoch, other.epoch),
-            other.keepers if other.keepers.version > self.keepers.version else self.keepers,
-            max(self.ballot, other.ballot),
+            shards={**self.shards, **changed} if changed else self.shards,
+            moves=self.moves if has_moves else _latest((*self.moves, *other.moves)),
+            epoch=max(self.epoch, other.epoch),
+            keepers=other.keepers if other.keepers.version > self.keepers.version else self.keepers,
+            ballot=max(self.ballot, other.ballot),
         )
 
     def includes(self, other: Record) -> bool:
+        """Whether `other` has nothing newer than this record."""
         return self.merge(other) == self
 
     def __str__(self) -> str:
-        """The ballot's id comes last, so that a text that was cut short is invalid."""
+        """Format the record. The ballot's node ID comes last, so that a truncated text is invalid."""
         shards = ",".join(map(_format_entry, sorted(self.shards.items())))
         moves = self.moves if isinstance(self.moves, _Moves) else _Moves(self.moves)
         return f"{shards};{moves.text};{self.epoch};{self.keepers};{self.ballot}"
@@ -143,7 +163,7 @@ NO_RECORD = Record()
 
 
 def _latest(moves: Iterable[Move]) -> tuple[Move, ...]:
-    """Each slot keeps its greatest move."""
+    """Keep only the greatest move of each slot, and combine moves that differ only in their slots."""
     kept: dict[tuple[int, int, str], int] = {}
     seen = 0
     for move in sorted(moves, reverse=True):
@@ -158,7 +178,7 @@ def _format_move(move: Move) -> str:
 
 
 def parse_record(text: str) -> Record:
-    """Raises ValueError. Later versions may add parts."""
+    """Parse a record, ignoring parts that later versions may add. Raises ValueError."""
     shards, moves, epoch, keepers, ballot = _parts(text, ";", 5)
     return Record(
         dict(map(_parse_entry, filter(None, shards.split(",")))),

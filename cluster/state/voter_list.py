@@ -10,7 +10,7 @@ MODULE_ID = int.from_bytes(b"ShoalVot")
 """A status travels as a MODULE message, which other servers ignore."""
 
 Ballot: TypeAlias = Term
-"""One node's permission to change the list."""
+"""A proposal number, as in Paxos: a counter, and the ID of the node that may change the list under it."""
 Group: TypeAlias = frozenset[str]
 PRIMARIES: Group = frozenset()
 """The group of the primaries with slots, whichever nodes those are."""
@@ -18,11 +18,14 @@ _PRIMARIES_NAME = "primaries"
 
 
 class VoterList(NamedTuple):
-    """`groups` has one entry, or during a change the old and the new one. A majority must be one of each."""
+    """A versioned quorum configuration, of the voters or of the cluster record's keepers."""
 
     ballot: Ballot = NO_TERM
+    """The ballot under which this list was written."""
     step: int = 0
+    """How many lists were written before it under that ballot."""
     groups: tuple[Group, ...] = (PRIMARIES,)
+    """One group, or in joint consensus the old and then the new one. A quorum is a majority of each."""
 
     @property
     def version(self) -> tuple[Ballot, int]:
@@ -57,7 +60,7 @@ FIRST_LIST = VoterList()
 
 
 def parse_voter_list(text: str) -> VoterList:
-    """Raises ValueError."""
+    """Parse `ballot/step/group[/group]`. Raises ValueError."""
     ballot, step, *groups = text.split("/")
     if len(groups) not in (1, 2):
         raise ValueError("a voter list needs one or two groups")
@@ -66,17 +69,22 @@ def parse_voter_list(text: str) -> VoterList:
 
 
 class VoterStatus(NamedTuple):
+    """The message in which a node reports its saved ballot and list."""
+
     ballot: Ballot
-    """The greatest ballot that the sender knows. It helps no earlier one to change the list."""
+    """The greatest ballot that the sender knows. It confirms no change under a smaller one."""
     voters: VoterList
+    """The newest list that the sender knows."""
     has_directive: bool
+    """Whether the sender has `cluster-replicas-vote`."""
     is_witness: bool
+    """Whether the sender votes without holding data."""
 
     def encode(self) -> bytes:
         return f"{self.ballot} {self.voters} {self.has_directive:d} {self.is_witness:d}".encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> VoterStatus:
-        """Raises ValueError. Later versions may add fields."""
+        """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
         ballot, voters, has_directive, is_witness, *_ = payload.decode("ascii").split()
         return cls(parse_term(ballot), parse_voter_list(voters), has_directive == "1", is_witness == "1")

@@ -50,13 +50,15 @@ def receive(sender: Node, message: Module) -> None:
 
 
 def own_watermark(view: ClusterView) -> Watermark:
-    """This node's watermark. A future handoff starts at the current epoch or above."""
+    """Return the lowest epoch of our open and future handoffs, with a digest of the membership."""
     open_epochs = [handoff.epoch for handoff in view.handoffs.values() if handoff.stage in _MAY_CLAIM]
     roles = sorted(f"{node.id}>{node.shard_primary.id}" for node in view.nodes.values() if not node.handshake)
-    return Watermark(min([view.current_epoch, *open_epochs]), sha256(" ".join(roles).encode()).hexdigest())
+    membership = sha256(" ".join(roles).encode()).hexdigest()
+    return Watermark(min([view.current_epoch, *open_epochs]), membership)
 
 
 def _raise_floor(context: Context) -> None:
+    """Add a floor below all watermarks, if every node has reported one and it replaces enough moves."""
     view = context.view
     lowest = own_watermark(view)
     for node in view.others():
@@ -67,5 +69,6 @@ def _raise_floor(context: Context) -> None:
         lowest = min(lowest, node.watermark)
     # The floor stays below the current epoch, in which a Valkey target may claim slots.
     floor = floor_at(lowest.epoch - 1)
-    if sum(move.epoch < floor.epoch for move in view.record.moves) > MAX_MOVES // 2:
+    replaced = sum(move.epoch < floor.epoch for move in view.record.moves)
+    if replaced > MAX_MOVES // 2:
         keepers.add(context, Record(moves=(floor,)), fsync=False)

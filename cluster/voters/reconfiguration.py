@@ -1,13 +1,13 @@
-"""The nodes agree on who votes, so that any two majorities overlap.
+"""Changes the voters by joint consensus, so that any two quorums overlap.
 
 How it arises: in a cluster of one or two shards, all nodes vote. Nodes join and leave, and the others learn
 of that at different times.
 Why it matters: a majority in one view need not overlap with a majority in another. A replica could be elected
-while its primary still reaches a majority of its own, and serves on.
+while its primary still reaches a majority of its own, and keeps serving: a split brain.
 The rule: the voters are a list with a version, and every node saves the newest one that it hears of. To
 change it, a primary takes a ballot and has a majority confirm each step: the ballot, the unchanged list under
 that ballot, the old and the new group together, and then the new group alone.
-Why it ends: one primary is in charge, and a rival waits before it takes a ballot of its own.
+Why it ends: one primary coordinates, and a rival backs off before it takes a ballot of its own.
 
 docs/internals/voters.md has the whole argument.
 """
@@ -18,6 +18,7 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from math import inf
 
+from shoal.cluster import quorum
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import exchange
@@ -30,28 +31,30 @@ from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group,
 from shoal.cluster.voters import selection
 
 BACKOFF_MS = 500
-"""A primary lets a rival's ballot work for at least this long."""
+"""The least time that a node gives a rival's ballot, before it takes a greater one."""
 
 
 def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -> None:
-    """Adopt a newer ballot or list. A node without the directive does so too, and answers questions."""
+    """Adopt a peer's newer ballot or list, and reply if asked, even without `cluster-replicas-vote`."""
     try:
         status = VoterStatus.decode(message.payload)
     except ValueError:
         return
     view = context.view
-    sender.voter_status, sender.wants_no_data = status, status.is_witness
+    sender.voter_status = status
+    sender.wants_no_data = status.is_witness
     _merge(context, max(status.ballot, status.voters.ballot), status.voters)
     if message.kind == QUESTION and not view.awaiting_failover:
         exchange.tell(context, sender, MODULE_ID, _status(context), every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
-        # A silent primary's own links carry only probes. Its replica needs the list to get its vote.
+        # We restarted empty, and send only probes on our own links (see empty_restart.py).
+        # But our replica needs the current list to get our vote.
         context.send(arrived_on, _message(context, REPORT), despite_silence=True)
     advance(context)
 
 
 def advance(context: Context) -> None:
-    """Change the list if that is our job, and tell the others. Runs in each sweep and after each status."""
+    """Change the voters if we coordinate, and announce our list. Runs in each sweep and on each status."""
     if not context.takes_part_in_voting or context.view.awaiting_failover:
         return
     if selection.is_coordinator(context):
@@ -75,9 +78,11 @@ def has_older_list(context: Context, candidate: Node) -> bool:
 
 
 def reset(context: Context) -> None:
-    """CLUSTER RESET: the list belongs to the cluster that we leave."""
+    """Forget the voters of the cluster that this node leaves with CLUSTER RESET."""
     view = context.view
-    view.voters, view.ballot, view.forgotten_voters = FIRST_LIST, NO_TERM, frozenset()
+    view.voters = FIRST_LIST
+    view.ballot = NO_TERM
+    view.forgotten_voters = frozenset()
     context.voter_change = Reconfiguration()
 
 
@@ -85,7 +90,7 @@ def reset(context: Context) -> None:
 
 
 def _take_step(context: Context, wanted: Group) -> bool:
-    """Returns whether there was a step to take."""
+    """Take one step towards the wanted voters. Return False if none is needed or possible now."""
 
     def is_confirmed(holding: VoterList | None) -> bool:
         return _has_quorum(context, _supporters(context, holding))
@@ -104,7 +109,15 @@ def next_step(
     wanted: Group,
     is_confirmed: Callable[[VoterList | None], bool],
 ) -> tuple[Ballot, VoterList] | None:
-    """The next ballot and list. `is_confirmed` says whether a majority has this ballot and a given list."""
+    """Return the next ballot and list on the way to `wanted`, or None if the change is done or has to wait.
+
+    1. Take a ballot of our own, like the prepare phase of Paxos.
+    2. Once a quorum has that ballot, rewrite the unchanged list under it.
+    3. Each time that a quorum has our latest list, go on: to both groups, and then to the new one alone.
+
+    `is_confirmed` says whether a quorum has `ballot` and, if one is given, a list. The voters and the keepers
+    of the cluster record both change through this function.
+    """
     if voters.groups == (wanted,):
         return None
     if ballot != change.own_ballot:
@@ -119,12 +132,14 @@ def next_step(
 
 
 def _next_groups(voters: VoterList, wanted: Group) -> tuple[Group, ...]:
-    """A change that has begun is completed, even if we want another group by now."""
-    return (*voters.groups, wanted) if len(voters.groups) == 1 else voters.groups[1:]
+    """Enter or leave joint consensus. A change is completed even if we want another group by now."""
+    if voters.is_joint:
+        return voters.groups[1:]
+    return (*voters.groups, wanted)
 
 
 def _supporters(context: Context, holding: VoterList | None) -> set[str]:
-    """The nodes that report our ballot and, if one is given, this list."""
+    """Return the IDs of the nodes that report our ballot and, if one is given, this list."""
     view = context.view
     return {context.myself.id} | {
         node.id
@@ -134,15 +149,14 @@ def _supporters(context: Context, holding: VoterList | None) -> set[str]:
 
 
 def _has_quorum(context: Context, supporters: AbstractSet[str]) -> bool:
-    """In each group, we need a majority, or all voters that an operator has not forgotten."""
+    """Whether the supporters include a majority of each group, or all its voters that are not forgotten."""
     view = context.view
-    gone = view.forgotten_voters - view.nodes.keys()
-    return all(
-        2 * len(group & supporters) > len(group) or group - gone <= supporters for group in view.voter_groups
-    )
+    forgotten = view.forgotten_voters - view.nodes.keys()
+    return quorum.can_reconfigure(view.voter_groups, supporters, forgotten)
 
 
 def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:
+    """Save the ballot and the list, each if it is newer than ours."""
     if ballot > context.view.ballot:
         context.view.ballot = ballot
         back_off(context, context.voter_change)
@@ -152,11 +166,12 @@ def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:
 
 
 def back_off(context: Context, change: Reconfiguration) -> None:
+    """Delay our next ballot by a random time, so that two proposers do not keep preempting each other."""
     change.next_ballot_ms = context.now_ms + BACKOFF_MS + context.rng.randrange(BACKOFF_MS)
 
 
 def _adopt(context: Context, voters: VoterList) -> None:
-    """Votes and failure reports count only under the list for which they were given."""
+    """Switch to a newer list. Drop the votes that we have collected, and former voters' failure reports."""
     view = context.view
     has_changed = voters.groups != view.voters.groups
     view.voters = voters
@@ -166,7 +181,7 @@ def _adopt(context: Context, voters: VoterList) -> None:
         node.fail_reports = {voter: at_ms for voter, at_ms in node.fail_reports.items() if voter in ids}
     _drop_votes(context)
     context.persist(fsync=True)
-    if has_changed and len(voters.groups) == 1:
+    if has_changed and not voters.is_joint:
         names = "the primaries with slots" if voters.is_primaries else ", ".join(sorted(ids))
         context.log(Level.NOTICE, f"The voters are now {names}.")
         context.record_own(Kind.MEMBER, f"counts as voters {names}")
@@ -182,8 +197,13 @@ def _drop_votes(context: Context) -> None:
 
 
 def _announce(context: Context) -> None:
-    """Only a small cluster repeats its statuses."""
-    view, status = context.view, _status(context)
+    """Send our ballot and list to each peer when they change.
+
+    Unless the primaries vote as in Redis and will go on doing so, also repeat them: most often to the peers
+    that disagree.
+    """
+    view = context.view
+    status = _status(context)
     repeats = not view.voters.is_primaries or (status.has_directive and selection.is_small(view))
     for node in view.others():
         theirs = node.voter_status
