@@ -10,7 +10,7 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.record import Record, parse_record
 from shoal.cluster.voters.compaction import MAX_MOVES
-from tests.processes.cluster.test_layout_controller import DURABLE, connect, writing
+from tests.processes.cluster.write_load import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
 from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
 from tests.processes.releases import unpack_server

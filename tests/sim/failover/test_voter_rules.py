@@ -11,7 +11,7 @@ from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthAck, FailoverAuthRequest, Module
 from shoal.cluster.failover import election
 from shoal.cluster.voters import reconfiguration
-from tests.cluster.failover.test_voters import join, serves, small_cluster
+from tests.cluster.failover.small_clusters import join, serves, small_cluster
 from tests.cluster.world import ClusterWorld, Host
 
 FORCE = ev.Failover(ev.FailoverMode.FORCE)

@@ -8,30 +8,12 @@ import pytest
 from shoal.cluster.settings import IF_GONE, Layout
 from shoal.cluster.slots import key_slot
 from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.scenarios import LONG_MS, obstacle, replica_of, three_shards
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
 from tests.sim.runs import Settings, is_found
 from tests.sim.shared_state.sharing import APP, library
-
-LONG_MS = 6000
-
-
-def three_shards(spares: int = 0, **directives) -> Fleet:
-    return Fleet(0, 6 + spares, Layout(3, 1), appendonly=True, cluster_blacklist_ttl=3, **directives).settle()
-
-
-def replica_of(fleet: Fleet, primary: Node) -> Node:
-    return next(
-        node
-        for node in fleet.alive
-        if node is not primary and node.view.myself.shard_primary.id == primary.id
-    )
-
-
-def obstacle(fleet: Fleet) -> str:
-    fleet.run(LONG_MS)
-    return fleet.info(fleet.alive[-1])["cluster_layout_obstacle"]
 
 
 def await_departure(fleet: Fleet, *nodes: Node) -> None:

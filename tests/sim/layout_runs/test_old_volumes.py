@@ -2,53 +2,23 @@
 
 from __future__ import annotations
 
-from copy import deepcopy
-
 import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.durable.test_durable import cut_replication, send
-from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import LONG_MS, replica_of
-from tests.sim.layout_runs.test_record import DURABLE, KEY, final_value, kill, spares
+from tests.sim.layout_runs.old_volumes import (
+    MODES,
+    copy_volume,
+    load_slowly,
+    restart_all,
+    start,
+    without_a_free_name,
+    write,
+)
+from tests.sim.layout_runs.scenarios import KEY, LONG_MS, final_value, kill, spares
 from tests.sim.nodes.tool import run_tool
 
-MODES = {"durable": {"appendonly": True, **DURABLE}, "aof": {"appendonly": True}, "snapshots": {}}
 in_each_mode = pytest.mark.parametrize("mode", MODES)
-
-
-def start(mode, layout=None, spare=0, **directives):
-    layout = layout or Layout(3, 1)
-    fleet = Fleet(0, layout.nodes + spare, layout, **MODES[mode], **directives).settle()
-    fleet.ask(fleet.owner_of(0), "SET", f"{KEY}expires", 1, "PX", 2000)
-    write(fleet, "old")
-    return fleet, fleet.owner_of(0), replica_of(fleet, fleet.owner_of(0))
-
-
-def write(fleet, value):
-    assert fleet.ask(fleet.owner_of(0), "SET", KEY, value) == "OK"
-    fleet.run(1200)
-    for node in fleet.alive:
-        fleet.ask(node, "SAVE")
-
-
-def copy_volume(node):
-    """Returns a function that puts the copy back."""
-    files = deepcopy(node.storage.files)
-
-    def put_back():
-        node.storage.files = files
-        node.storage.write_back()
-
-    return put_back
-
-
-def restart_all(fleet, put_back, *, but=None):
-    kill(*fleet.alive)
-    put_back()
-    for node in fleet.nodes:
-        if node is not but:
-            fleet.restart(node)
 
 
 def fail_over(fleet, replica):
@@ -242,19 +212,6 @@ def test_a_successor_that_has_lagged_does_not_overwrite_a_replica_that_was_away(
     assert [b"newest" in file.data for file in kept(fleet)] == [True]
 
 
-def without_a_free_name():
-    fleet, primary, replica = start("aof", Layout(1, 1), replica_kept_copies=1)
-    for value in ("first", "second"):
-        put_back = copy_volume(primary)
-        write(fleet.settle(), value)
-        restart_all(fleet, put_back, but=replica)
-        fleet.run(LONG_MS)
-        write(fleet, "new")
-        fleet.restart(replica)
-        fleet.run(LONG_MS)
-    return fleet, replica
-
-
 def test_newer_data_are_not_overwritten_for_lack_of_a_free_name():
     fleet, replica = without_a_free_name()
     assert fleet.ask_all(replica, [("READONLY",), ("GET", KEY)])[1] == "second"
@@ -317,13 +274,6 @@ def test_an_index_from_another_shard_is_no_write_that_ends_the_yielding():
     restart_all(fleet, put_back, but=replica)
     fleet.run(LONG_MS)
     assert fleet.ask(primary, "FT._LIST") == ["index"] and final_value(fleet, replica) == "new"
-
-
-def load_slowly(fleet, node):
-    """Like a real node, it answers clients meanwhile. Setting `key_load_delay` to 0 lets it finish."""
-    fleet.restart(node, key_load_delay=10**9)
-    del node._directives["key_load_delay"]
-    fleet.network.listeners[node.address] = node.process.accept
 
 
 @pytest.mark.parametrize("mode", ["aof", "snapshots"])

@@ -11,32 +11,23 @@ from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.voters import keepers
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import LONG_MS, obstacle, replica_of, three_shards
-from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
+from tests.sim.layout_runs.scenarios import (
+    DURABLE,
+    KEY,
+    LONG_MS,
+    final_value,
+    kill,
+    obstacle,
+    replica_of,
+    spares,
+    three_shards,
+)
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import PORT
-
-KEY = tag_of(0)
-DURABLE = {"cluster_durable_replicas": 1, "appendfsync": "always"}
 
 
 def write(fleet, value):
     assert fleet.ask(fleet.owner_of(0), "SET", KEY, value) == "OK"
-
-
-def final_value(fleet, *returning):
-    for node in returning:
-        fleet.restart(node)
-    return fleet.settle().ask(fleet.owner_of(0), "GET", KEY)
-
-
-def spares(fleet):
-    return [node for node in fleet.nodes if not node.view.myself.shard_primary.slot_count]
-
-
-def kill(*nodes):
-    for node in nodes:
-        node.kill()
-    return nodes
 
 
 @pytest.mark.parametrize("role", ["primary", "replica"])

@@ -7,7 +7,7 @@ import pytest
 from shoal.cli.errors import CliError
 from shoal.cluster.settings import IF_GONE, Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import obstacle, replica_of
+from tests.sim.layout_runs.scenarios import obstacle, replica_of
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool

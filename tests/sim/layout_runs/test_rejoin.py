@@ -3,33 +3,14 @@
 from __future__ import annotations
 
 from shoal.cluster.settings import Layout
-from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import LONG_MS, replica_of, three_shards
+from tests.sim.layout_runs.scenarios import (
+    LONG_MS,
+    drain_without_primary,
+    replica_of,
+    three_shards,
+    without_successor,
+)
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.nodes.node import Node
-
-
-def drain_without_primary(fleet: Fleet) -> tuple[Node, Node]:
-    """Returns the primary, which is down and forgotten, and its successor."""
-    primary = fleet.owner_of(0)
-    successor = replica_of(fleet, primary)
-    fleet.ask(primary, "SET", tag_of(0), "value")
-    fleet.run(LONG_MS)
-    primary.kill()
-    fleet.run(LONG_MS)
-    fleet.ask(successor, "CONFIG", "SET", "cluster-layout", "2 1")
-    fleet.run_until(lambda: primary.id not in successor.view.nodes, "it is forgotten")
-    fleet.run(LONG_MS)
-    assert not successor.view.myself.slot_count
-    return primary, successor
-
-
-def without_successor(fleet: Fleet) -> Node:
-    primary, successor = drain_without_primary(fleet)
-    successor.kill()
-    fleet.restart(primary)
-    fleet.run(2 * LONG_MS)
-    return primary
 
 
 def test_it_follows_its_successor_and_so_drops_its_keys():

@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.settings import Layout
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import LONG_MS, replica_of, three_shards
+from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, three_shards
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
 

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import LONG_MS, replica_of
+from tests.sim.layout_runs.scenarios import LONG_MS, replica_of
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.node import Node
 

@@ -22,10 +22,9 @@ from tests.sim.failover.test_resignation import (
     run_script,
     start,
 )
-from tests.sim.layout_runs import test_old_volumes as old_volumes
+from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.test_controller import three_shards
-from tests.sim.layout_runs.test_rejoin import without_successor
+from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.reasons.asking import why

@@ -11,8 +11,7 @@ from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
 from tests.sim.durable.test_durable import KEY
 from tests.sim.failover.test_resignation import logged, start
-from tests.sim.layout_runs.test_controller import three_shards
-from tests.sim.layout_runs.test_rejoin import without_successor
+from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.tool import run_tool
 from tests.sim.reasons.asking import why
