@@ -60,6 +60,7 @@ def advance(context: Context) -> None:
         _schedule(context, is_manual)
     election = context.election
     if not election.requested:
+        election.turn_ms = _turn_at_ms(context)
         if context.now_ms < start_at_ms(context):
             _log_obstacle(context, "waiting the delay before a new failover can start")
         elif terms.may_take_over(context):
@@ -164,9 +165,9 @@ def start_at_ms(context: Context) -> int:
     The rule: the delay has three parts.
     - A short, partly random wait lets the FAIL message and the replicas' offsets spread. It ends as soon as
       every reachable sibling has reported the failure, and with it its offset.
-    - One second per sibling with more data lets the most up-to-date replica go first.
     - Half a second per failed shard with a smaller primary id puts simultaneous failovers in different
       epochs. See `_shard_delay_ms`.
+    - After those, one second per sibling with more data lets the most up-to-date replica go first.
     Why it ends: ranks are recomputed during the wait, so our turn comes as soon as the shard ahead of ours
     has a new primary. The number of nodes bounds the ranks.
 
@@ -175,12 +176,20 @@ def start_at_ms(context: Context) -> int:
     election = context.election
     if context.manual.active and context.manual.can_start:
         return election.started_ms
-    return (
-        election.started_ms
-        + (0 if knows_final_offsets(context) else election.jitter_ms)
-        + election.rank * RANK_DELAY_MS
-        + _shard_delay_ms(context)
-    )
+    return _turn_at_ms(context) + election.rank * RANK_DELAY_MS
+
+
+def _turn_at_ms(context: Context) -> int:
+    """Return when the best replica of our shard may request votes.
+
+    A wait that is cut short ends now, not in the past. Otherwise the delays of all ranks would be over too,
+    and a replica with less data could win.
+    """
+    election = context.election
+    jitter_ms = 0 if knows_final_offsets(context) else election.jitter_ms
+    due_ms = election.started_ms + jitter_ms + _shard_delay_ms(context)
+    waited_until_ms = min(election.turn_ms, context.now_ms)
+    return max(due_ms, waited_until_ms)
 
 
 def retry_at_ms(context: Context) -> float:
@@ -269,13 +278,18 @@ def _shard_delay_ms(context: Context) -> int:
 
 
 def _shard_rank(context: Context) -> int:
-    """Count the failing shards that have a reachable replica and go before ours."""
+    """Count the failing shards that have a candidate and go before ours."""
     mine = context.myself.primary
     return sum(
-        node.owns_slots and node.id < mine.id and any(not r.is_failing for r in node.replicas)
+        node.owns_slots and node.id < mine.id and any(map(_may_run, node.replicas))
         for node in context.view.failing
         if mine is not None and node is not mine
     )
+
+
+def _may_run(replica: Node) -> bool:
+    """Whether another shard's replica may hold an election, as far as we know."""
+    return not (replica.is_failing or replica.nofailover or replica.is_outdated)
 
 
 def _log_obstacle(context: Context, reason: str) -> None:

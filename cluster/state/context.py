@@ -89,6 +89,8 @@ class Election:
 
     started_ms: int = 0
     jitter_ms: int = 0
+    turn_ms: int = 0
+    """When our shard's turn comes or came, as of the last step. The delay for `rank` starts then."""
     rank: int = 0
     requested_ms: int = 0
     epoch: int = 0

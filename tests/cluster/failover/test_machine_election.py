@@ -14,8 +14,10 @@ from shoal.cluster.bus.messages import (
     FailoverAuthAck,
     FailoverAuthRequest,
     MessageFlag,
+    NodeFlag,
     Ping,
 )
+from shoal.cluster.failover.election import RANK_DELAY_MS
 from shoal.cluster.slots import SLOT_COUNT
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, TIMEOUT_MS, A, B, C, D, E, F, Stage, member
@@ -178,6 +180,33 @@ def test_a_failed_shard_before_ours_goes_first() -> None:
     stage.fails(B, by=C)
     assert not stage.sent(FailoverAuthRequest)
     stage.receive(D, stage.ping(D, replica_of=None, config_epoch=6, current_epoch=6))
+    assert stage.sent(FailoverAuthRequest)
+
+
+def test_the_sibling_with_more_data_keeps_its_lead_after_a_wait_for_another_shard() -> None:
+    stage = Stage(E, (*STANDARD[:4], member(E, B), member(F, B)), node_timeout_ms=15_000)
+    stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
+    stage.receive(F, stage.ping(F, gossip=(stage.entry(B, NodeFlag.FAIL),), replication_offset=200))
+    stage.fails(A, by=C)
+    stage.fails(B, by=C)
+    for epoch in (6, 7, 8):
+        stage.wait(400)
+        stage.request(D, epoch)
+    stage.receive(D, stage.ping(D, replica_of=None, config_epoch=8))
+    assert not stage.sent(FailoverAuthRequest)
+    stage.wait(RANK_DELAY_MS - 1)
+    assert not stage.sent(FailoverAuthRequest)
+    stage.wait(1)
+    assert stage.sent(FailoverAuthRequest)
+
+
+@pytest.mark.parametrize("obstacle", ["nofailover", "is_outdated"])
+def test_a_failed_shard_without_a_candidate_delays_no_other(obstacle: str) -> None:
+    stage = Stage(E, (*STANDARD[:4], member(E, B)))
+    stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
+    setattr(stage.view.nodes[D], obstacle, True)
+    stage.fails(A, by=C)
+    stage.fails(B, by=C)
     assert stage.sent(FailoverAuthRequest)
 
 
