@@ -55,7 +55,7 @@ def receive(context: LayoutContext, event: MessageReceived) -> None:
         return
     sender = _sender(context, link, header)
     if sender is not None:
-        _record_sender(context, sender, header)
+        _record_sender(context, sender, header, may_be_cached=isinstance(message, Update))
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)
     elif sender is not None:
@@ -210,10 +210,15 @@ def _sender(context: Context, link: Link, header: Header) -> Node | None:
     return node
 
 
-def _record_sender(context: Context, sender: Node, header: Header) -> None:
-    """Record what every header shows: that the sender is alive, its epochs, offset and capabilities."""
+def _record_sender(context: Context, sender: Node, header: Header, *, may_be_cached: bool = False) -> None:
+    """Record what every header shows: that the sender is alive, its epochs, offset and capabilities.
+
+    A busy node's heartbeat is an UPDATE with the header of its last tick. That must not lower an offset
+    which the node has announced since, because elections rank the replicas by it.
+    """
     sender.data_received_ms = context.now_ms
-    sender.replication_offset = header.replication_offset
+    if not may_be_cached or header.replication_offset > sender.replication_offset:
+        sender.replication_offset = header.replication_offset
     sender.nofailover = NodeFlag.NOFAILOVER in header.flags
     sender.allows_early_replacement = MessageFlag.REPLACE_EARLY in header.message_flags
     sender.lacks_link_proof = MessageFlag.PROVES_LINKS not in header.message_flags
