@@ -14,6 +14,8 @@ Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.cluster.effects import Level, ReplicateOpenSlots
 from shoal.cluster.events import (
     OpenSlotsCopied,
@@ -163,15 +165,16 @@ def follow_failover(context: Context, successor: Node, predecessor: Node | None 
 
     Marks that name `predecessor` move regardless of shard ids, because Redis 7.0 sends none.
     """
+    _redirect_marks(context, successor, lambda peer: peer is predecessor or peer.is_in_shard_of(successor))
+
+
+def _redirect_marks(context: Context, successor: Node, is_replaced: Callable[[Node], bool]) -> None:
+    """Point the marks that name a replaced node to `successor`, unless that is in our own shard."""
     view = context.view
     if successor.is_in_shard_of(context.myself):
         return
     for marks, mark in ((view.migrating, view.mark_migrating), (view.importing, view.mark_importing)):
-        moved = [
-            slot
-            for slot, peer in marks.items()
-            if peer is predecessor or (peer is not successor and peer.is_in_shard_of(successor))
-        ]
+        moved = [slot for slot, peer in marks.items() if peer is not successor and is_replaced(peer)]
         for slot in moved:
             mark(slot, successor)
         if moved:
@@ -188,10 +191,11 @@ def correct_marks_of_replica(context: Context, replica: Node, primary: Node) -> 
 
     Following a failover once is not enough. The replication stream can bring a mark that names the former
     primary after the bus has reported the failover, and the shard ids that we know can be out of date.
+    For the same reason, the marks that name other nodes stay.
     """
     view = context.view
     if replica in view.migrating.values() or replica in view.importing.values():
-        follow_failover(context, primary, replica)
+        _redirect_marks(context, primary, lambda peer: peer is replica)
 
 
 def drop_stale_marks(context: Context) -> None:

@@ -199,7 +199,7 @@ def keep_open_slots_from_replicas(patch: MonkeyPatch) -> None:
 
 @bug("demoted primary", operation="reshard_by_key fail_over")
 def ignore_failover_of_the_target(patch: MonkeyPatch) -> None:
-    patch.setattr(open_slots, "follow_failover", _do_nothing)
+    patch.setattr(open_slots, "_redirect_marks", _do_nothing)
 
 
 @bug("lacks its keys", operation="reshard_by_key reset_replica")

@@ -457,7 +457,9 @@ def test_a_promotion_clears_the_fail_flag_of_a_replica(by_update: bool) -> None:
 def test_a_mark_does_not_follow_a_former_replica_of_its_target_that_leads_another_shard() -> None:
     stage = Stage(B)
     assert stage.ask(ev.SetSlotMigrating(6000, A)) == "OK"
+    assert stage.ask(ev.SetSlotMigrating(6001, C)) == "OK"
     demoted = stage.ping(C, replica_of=D, flags=NodeFlag.REPLICA, current_epoch=6, config_epoch=6)
     stage.receive(C, replace(demoted, extensions=Extensions(shard_id=C)))
     assert stage.view.slot_owner[16383].id == D
     assert stage.view.migrating[6000].id == A
+    assert stage.view.migrating[6001].id == D
