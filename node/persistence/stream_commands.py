@@ -1,6 +1,6 @@
 """Rebuilds a large stream with short commands that Redis, Valkey and all releases of Shoal can run.
 
-The consumer groups come first, while the stream is empty. Small ones fit into one RESTORE.
+The consumer groups come first, while the stream is empty. A few small ones fit into one RESTORE.
 
 A large pending entries list (PEL) needs XCLAIM, which skips an entry that is not in the stream. But an entry
 stays pending when it is deleted or trimmed. So each batch of claims runs on placeholder entries, which are
@@ -27,7 +27,7 @@ else:
     from shoal.node.dataset.types.stream_ids import format_id
 
 MAX_RESTORED_ITEMS = 1000
-"""How many pending entries and consumers the RESTORE may hold."""
+"""How many groups, pending entries and consumers the RESTORE may hold."""
 ENTRIES_PER_BATCH = 100
 
 
@@ -46,12 +46,13 @@ def stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
 
 def _groups(key: bytes, stream: Stream) -> Iterator[Command]:
     groups = stream.groups
-    if sum(len(group.pending) + len(group.consumers) for group in groups.values()) <= MAX_RESTORED_ITEMS:
+    if sum(1 + len(group.pending) + len(group.consumers) for group in groups.values()) <= MAX_RESTORED_ITEMS:
         yield _restore_empty(key, stream, groups)
         return
-    emptied = {name: ConsumerGroup(group.last_id, group.entries_read) for name, group in groups.items()}
-    yield _restore_empty(key, stream, emptied)
+    yield _restore_empty(key, stream, {})
     for name, group in groups.items():
+        entries_read = -1 if group.entries_read is None else group.entries_read
+        yield b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", b"%d" % entries_read
         yield from _claimed_entries(key, name, group)
         yield from _released_entries(key, name, group)
         yield from _consumers(key, name, group)

@@ -101,7 +101,7 @@ def _stream_digest(digest: int, value: Stream) -> int:
 
 
 def _stream_effort(value: Stream) -> int:
-    of_groups = sum(len(group.pending) + len(group.consumers) for group in value.groups.values())
+    of_groups = sum(1 + len(group.pending) + len(group.consumers) for group in value.groups.values())
     return len(value) + of_groups + (0 if value.producers is None else value.producers.tracked)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import count
+from random import Random
 from unittest.mock import patch
 
 import pytest
@@ -21,6 +22,7 @@ from tests.sim.nodes.node import Node
 
 LARGE = f"{tag_of(1)}large"
 PAIRS = [word for number in range(6000) for word in (number, f"{number:050}")]
+RANDOM_NAMES = [Random(seed).randbytes(20).hex() for seed in range(5000)]
 SHAPES = {
     "string": [("SETRANGE", LARGE, 2_000_000, "x")],
     "hash": [("HSET", LARGE, *PAIRS)],
@@ -30,6 +32,7 @@ SHAPES = {
     "list": [("RPUSH", LARGE, *PAIRS)],
     "long-elements": [("HSET", LARGE, number, "x" * 50_000) for number in range(31)],
     "stream": stream_with_large_groups(LARGE),
+    "many-groups": [("XGROUP", "CREATE", LARGE, name, "5-1", "MKSTREAM") for name in RANDOM_NAMES],
     "array": [("ARMSET", LARGE, *PAIRS)],
     "json": [("JSON.SET", LARGE, "$", str(list(range(100_000))))],
 }
@@ -150,6 +153,24 @@ def test_a_write_to_a_string_that_is_half_sent_applies_once(write):
     before = contents(move, move.source)
     assert move.finish()["state"] == "success"
     assert contents(move, move.target) == before
+
+
+def test_the_limits_for_clients_do_not_apply_to_the_restore_of_a_modules_value():
+    limit = 1 << 20
+    move = Move((0, 1, 0), appendonly=True, proto_max_bulk_len=limit, client_query_buffer_limit=limit)
+    for number in range(12):
+        attributes = f'{{"text": "{Random(number).randbytes(60_000).hex()}"}}'
+        move.ask(move.source, "VADD", LARGE, "VALUES", 1, 1, number, "SETATTR", attributes)
+    assert len(dump(move.source.server.keyspace.databases[0].stored(LARGE.encode()))) > limit
+    move.start()
+    assert move.finish()["state"] == "success"
+    replica = move.shards[1][1]
+    assert move.ask_all(replica, [("READONLY",), ("VCARD", LARGE)]) == ["OK", 12]
+    assert "sync_full:1" in move.ask(move.target, "INFO", "stats")
+    replica.kill()
+    move.target.kill()
+    move.target.start()
+    move.run_until(lambda: move.ask_all(move.target, [("VCARD", LARGE)]) == [12], "the AOF is loaded")
 
 
 def test_a_client_cannot_backdate_a_consumer():
