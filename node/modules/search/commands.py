@@ -22,6 +22,7 @@ from shoal.node.modules.search.schema.catalog import (
     named_entry,
 )
 from shoal.node.modules.search.schema.definition import TAG
+from shoal.node.modules.search.schema.dropped_names import DroppedNames
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.spelling.checking import ft_spellcheck
 from shoal.node.modules.search.visibility import Visibility
@@ -77,7 +78,11 @@ def ft_definitions(call: Call) -> Reply:
 
 
 def ft_databases(call: Call) -> Reply:
-    return [database.index for database in call.keyspace.databases_with_definitions()]
+    return [
+        database.index
+        for database in call.keyspace.databases_with_definitions()
+        if not all(data.is_empty() or isinstance(data, DroppedNames) for data in database.own_data())
+    ]
 
 
 def ft_info(call: Call, name: bytes) -> Reply:

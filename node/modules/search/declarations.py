@@ -29,6 +29,7 @@ VERSION = 21005
 describe_plug_in(_PACKAGE, name="search", version=VERSION)
 lazy_type("ft_index0", f"{_PACKAGE}.schema.catalog")
 lazy_type("shoal-ftv", f"{_PACKAGE}.cluster.versions")
+lazy_type("shoal-ftx", f"{_PACKAGE}.schema.dropped_names")
 lazy_type("trietype0", f"{_PACKAGE}.suggesting.suggestions")
 lazy_type("scdtype00", f"{_PACKAGE}.spelling.dictionaries")
 lazy_type("shoal-ftd", f"{_PACKAGE}.spelling.stamps")

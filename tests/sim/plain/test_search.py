@@ -245,6 +245,31 @@ def test_a_retried_drop_of_an_own_index_spares_that_of_database_0_also_after_a_f
     assert cluster.plain()("FT._LIST") == ["i"]
 
 
+@pytest.mark.parametrize(
+    ("command", "directives"),
+    [
+        ("SAVE", {}),
+        ("PING", {"appendonly": True}),
+        ("BGREWRITEAOF", {"appendonly": True, "aof_use_rdb_preamble": False}),
+    ],
+)
+def test_a_retried_drop_deletes_no_further_keys_after_a_move_and_a_restart(command, directives):
+    cluster = PlainCluster(0, **directives)
+    replies = share_index(cluster).pipeline("FT.CREATE i PREFIX 1 own SCHEMA t TEXT", "FT.DROPINDEX i DD")
+    assert replies == ["OK", "OK"]
+    home = cluster.nodes[2]
+    cluster.move(home_slot(1), home)
+    cluster.ask(home, command)
+    cluster.run(300)
+    home.kill()
+    home.start()
+    cluster.run_until(cluster.is_settled, "it is back")
+    client = cluster.plain(1)
+    assert client.pipeline("FT.DROPINDEX i DD", "DBSIZE") == ["Unknown Index name", 2]
+    assert not holders(cluster), "tools have nothing to copy"
+    assert client.pipeline("FLUSHDB", "FT.DROPINDEX i") == ["OK", "OK"]
+
+
 def test_such_a_drop_replies_when_all_shards_have_it_and_its_many_documents_are_gone():
     cluster = PlainCluster(0)
     client = share_index(cluster, documents=2000)

@@ -34,7 +34,7 @@ from shoal.node.modules.search.cluster.versions import (
     stamps_of,
     to_words,
 )
-from shoal.node.modules.search.schema import defining, dropping, special_fields
+from shoal.node.modules.search.schema import defining, dropped_names, dropping, special_fields
 from shoal.node.modules.search.schema.catalog import (
     Catalog,
     Entry,
@@ -110,7 +110,7 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
-    may_inherit = inherits_indexes(call) and name not in call.module_data(Catalog).recently_dropped
+    may_inherit = inherits_indexes(call) and name not in call.module_data(dropped_names.DroppedNames).names
     if may_inherit and (inherited := call.shared_data(Catalog).find(name)):
         return _drop_inherited(call, inherited, options)
     entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
@@ -154,6 +154,8 @@ def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
         return dropping.follow(call, Words(options))
     if call.is_replaying and options[:1] == (special_fields.ADD_FIELD,):
         return special_fields.follow(call, Words(options[1:]))
+    if call.is_replaying and options[:1] == (dropped_names.SET_NAMES,):
+        return dropped_names.restore(call, options[1:])
     return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
 
 

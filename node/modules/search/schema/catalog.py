@@ -5,7 +5,6 @@ A whole database has a catalog of its own. All other databases share that of dat
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Self
 
@@ -25,8 +24,6 @@ from shoal.node.modules.search.schema.stored_form import (
 from shoal.node.modules.search.words import shown
 from shoal.node.modules.vector_graph import Backlog
 from shoal.plugin import Call, CommandError, Execute, Item, Items, Loading, ModuleData, data_type
-
-REMEMBERED_DROPS = 64
 
 
 class Entry:
@@ -56,8 +53,6 @@ class Catalog(ModuleData):
         self.backlog = Backlog()
         self.cursors = Cursors()
         """They are not saved, and end with the dataset that they have read."""
-        self.recently_dropped: deque[bytes] = deque(maxlen=REMEMBERED_DROPS)
-        """Names and aliases. A client's retry of such a drop must not reach an index of database 0."""
 
     def add(self, definition: Definition) -> None:
         self.entries[definition.name] = Entry(definition, self.backlog)
@@ -83,7 +78,6 @@ class Catalog(ModuleData):
 
     def flushed(self) -> bool:
         """As in Redis, a flush deletes the indexes. Test suites rely on that."""
-        self.recently_dropped.clear()
         names = list(self.entries)
         for name in names:
             self.drop(name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.node.modules.search.documents import usual_path
-from shoal.node.modules.search.schema import dropping
+from shoal.node.modules.search.schema import dropped_names, dropping
 from shoal.node.modules.search.schema.catalog import (
     Catalog,
     Entry,
@@ -136,8 +136,8 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 
 def drop_index(call: Call, definition: Definition) -> None:
     catalog = call.module_data(Catalog)
-    if call.has_own_data:
-        catalog.recently_dropped += [*catalog.aliases_of(definition.name), definition.name]
+    if call.has_own_data and call.db.home_slot is not None:
+        dropped_names.remember(call, [*catalog.aliases_of(definition.name), definition.name])
     catalog.drop(definition.name)
     call.module_data_changed()
     keeps_documents = [b"_FORCEKEEPDOCS"] * (definition.idle_seconds is not None)  # for a Redis replica
