@@ -7,7 +7,8 @@ The rule: packets between Shoal nodes also carry a vector with one time per memb
 A receiver with the same members treats each time like that of a gossip entry. One or two random pings a
 second then spread every PONG before another ping is due.
 Why failures are still detected in time: the times are absolute, so passing one on never makes it newer.
-Half a node timeout after a node's last PONG, every peer pings it.
+Half a node timeout after a node's last PONG, every peer pings it. As with gossip entries, a clock that is
+ahead can delay that by as much as it is ahead.
 
 Source: van Renesse, Minsky and Hayden, "A Gossip-Style Failure Detection Service" (1998).
 """

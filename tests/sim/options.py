@@ -118,6 +118,8 @@ class Options:
     is_impatient: bool = False
     compacts_eagerly: bool = False
     """Whether the cluster record is compacted in each epoch. Few runs have enough migrations otherwise."""
+    gossips_pong_times: bool = False
+    """Whether the nodes ping and gossip as in a large cluster. No run has enough nodes for that otherwise."""
     counts_copies: bool = True
     """A planted bug may turn that off, to test a checker that would otherwise come too late."""
     changes_per_burst: float = 0.25
@@ -173,6 +175,7 @@ def draw_options(
     if "layout" in features:
         options = _add_layout(options, Random(f"layout {seed}"), most_shards=2 if "small" in features else 3)
     options = _add_extras(options, features, Random(f"extras {seed}"))
+    options = replace(options, gossips_pong_times=Random(f"pong times {seed}").random() < extra_share)
     return _add_clients_and_ending(options, Random(f"ending {seed}"))
 
 

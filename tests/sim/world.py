@@ -14,6 +14,7 @@ from unittest.mock import patch
 from shoal.cluster.effects import Effect, PersistConfig, ResetDataset, Send
 from shoal.cluster.events import Event, Reset
 from shoal.cluster.failover import cluster_state
+from shoal.cluster.membership import pong_times
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.voters import compaction
 from shoal.node.server.durable.confirmations import Confirmations
@@ -220,6 +221,8 @@ class World(Cluster):
                 patches.enter_context(patch.object(owner, name, value))
             if self.options.compacts_eagerly:
                 patches.enter_context(patch.object(compaction, "MAX_MOVES", 0))
+            if self.options.gossips_pong_times:
+                patches.enter_context(patch.object(pong_times, "MIN_NODES", 0))
             with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet
                 for node in self.nodes:
                     node.start()

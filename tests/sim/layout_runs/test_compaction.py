@@ -6,10 +6,12 @@ import pytest
 
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.voters import compaction
 from shoal.cluster.voters.compaction import MAX_MOVES
+from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.journal import Journal
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
@@ -78,6 +80,22 @@ def test_a_handoff_that_stalls_during_many_others_still_ends(monkeypatch, has_ru
     fleet.run(QUIET_MS)
     assert bool(slow_target.view.myself.slot_bits >> slot & 1) == has_rule
     assert len(agreed_record(fleet).moves) <= MAX_MOVES
+
+
+def test_the_floor_does_not_fence_a_handoff_to_valkey_from_a_source_with_an_old_epoch(monkeypatch):
+    fleet = paused_fleet(3, Layout(3, 0))
+    source, target = map(fleet.owner_of, (0, 8000))
+    move_each(fleet, ENOUGH_SLOTS, target)
+    record = agreed_record(fleet)
+    assert source.view.myself.config_epoch < record.floor_epoch
+    monkeypatch.setattr(protocol, "reply_from", lambda node_id, reply: b"OK")  # Valkey's handshake
+    begin_move(fleet, 100, target)
+    fleet.run_until(lambda: source.view.handoffs, "the handoff begins", every_ms=1)
+    (handoff,) = source.view.handoffs.values()
+    assert not is_fenced(record, handoff, source.view.myself.config_epoch, source.view.myself.shard_id)
+    assert handoff.epoch < target.view.myself.config_epoch, "Valkey would claim the slot with that epoch"
+    fleet.run(QUIET_MS)
+    assert fleet.owner_of(100) is target
 
 
 def test_compaction_waits_for_a_node_that_is_down():
