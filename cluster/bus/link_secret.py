@@ -39,8 +39,8 @@ class LinkSigner:
         ours, theirs = (b"dialler", b"listener") if is_dialler else (b"listener", b"dialler")
         self.proof = _mac(secret, b"proof " + ours + greetings)
         self._expected_proof = _mac(secret, b"proof " + theirs + greetings)
-        self._send_key = _mac(secret, b"key " + ours + greetings)
-        self._receive_key = _mac(secret, b"key " + theirs + greetings)
+        self._send_mac = hmac.new(_mac(secret, b"key " + ours + greetings), digestmod="sha256")
+        self._receive_mac = hmac.new(_mac(secret, b"key " + theirs + greetings), digestmod="sha256")
         self._frames_sent = self._frames_received = 0
         self._buffer = bytearray()
 
@@ -52,7 +52,7 @@ class LinkSigner:
         parts: list[bytes] = []
         for start in range(0, len(data), MAX_FRAME_BYTES):
             body = data[start : start + MAX_FRAME_BYTES]
-            parts += _LENGTH.pack(len(body)), body, _tag(self._send_key, self._frames_sent, body)
+            parts += _LENGTH.pack(len(body)), body, _tag(self._send_mac, self._frames_sent, body)
             self._frames_sent += 1
         return b"".join(parts)
 
@@ -65,7 +65,7 @@ class LinkSigner:
             if len(buffer) < end + TAG_BYTES:
                 break
             body, tag = bytes(buffer[_LENGTH.size : end]), buffer[end : end + TAG_BYTES]
-            if not hmac.compare_digest(tag, _tag(self._receive_key, self._frames_received, body)):
+            if not hmac.compare_digest(tag, _tag(self._receive_mac, self._frames_received, body)):
                 raise FramingError("a frame was not signed with the cluster's secret")
             self._frames_received += 1
             bodies.append(body)
@@ -73,8 +73,11 @@ class LinkSigner:
         return b"".join(bodies)
 
 
-def _tag(key: bytes, number: int, body: bytes) -> bytes:
-    return _mac(key, number.to_bytes(8) + body)
+def _tag(keyed: hmac.HMAC, number: int, body: bytes) -> bytes:
+    """Return a frame's tag. Copying a keyed HMAC spares OpenSSL its search for the algorithm."""
+    mac = keyed.copy()
+    mac.update(number.to_bytes(8) + body)
+    return mac.digest()
 
 
 def _mac(key: bytes, data: bytes) -> bytes:
