@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from shoal.node.runtime import main
+from shoal.support.lazy_dataclasses import generate_constructors
 
 
 class LaunchRequest(NamedTuple):
@@ -47,6 +48,7 @@ def preload() -> None:
     from shoal.node.runtime.startup import import_cluster_mode
 
     import_cluster_mode()
+    generate_constructors("shoal")  # once, and not in each node
     installation.hold()
 
 

@@ -22,17 +22,7 @@ def load_node() -> Main:
     from shoal.node.runtime.main import main
 
     preload()
-    generate_constructors()
     return main
-
-
-def generate_constructors() -> None:
-    """Look up those of the lazy dataclasses. Otherwise each node would compile dozens of them again."""
-    for name, module in list(sys.modules.items()):
-        if name.startswith("shoal."):
-            for value in vars(module).values():
-                if isinstance(value, type):
-                    _ = value.__init__
 
 
 def load_tool() -> Main:

@@ -25,6 +25,15 @@ _ATTRIBUTES = {
 """What each option adds to a class with slots."""
 _models: list[type] = []
 """A class is a reference cycle. Keeping these few means that no command leaves cyclic garbage behind."""
+_classes: list[type] = []
+"""All classes with deferred methods."""
+
+
+def generate_constructors(package: str) -> None:
+    """Generate `__init__` now for the classes of a package that have been imported."""
+    for cls in _classes:
+        if cls.__module__.startswith(f"{package}."):
+            getattr(cls, "__init__")  # noqa: B009 (the lookup generates it)
 
 
 @dataclass_transform(field_specifiers=(dataclasses.field,))
@@ -53,7 +62,9 @@ def dataclass(
         namespace.update({name: _Deferred(body, options) for name in deferred}, __slots__=fields)
         if eq and not frozen:
             namespace["__hash__"] = None
-        return type(cls.__name__, cls.__bases__, namespace)
+        lazy_class = type(cls.__name__, cls.__bases__, namespace)
+        _classes.append(lazy_class)
+        return lazy_class
 
     return decorate
 
