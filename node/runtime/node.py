@@ -98,7 +98,7 @@ if TYPE_CHECKING:
 CRON_SECONDS = 0.1
 RESTING_CRON_SECONDS = 1.05
 """In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
-ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster})
+ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster, DeliverPublish})
 """Those of a resting node."""
 CLUSTER_EFFECTS = frozenset({CloseLink, Connect, LogLine, PersistConfig, TopologyChanged})
 """These end a rest, but leave the node idle (see rest.py)."""
@@ -365,7 +365,7 @@ class NodeRuntime:
 
     def _review_rest(self) -> None:
         self.rest.tick()
-        self.reactor.is_resting = self.rest.is_idle
+        self.reactor.is_idle = self.rest.is_idle
 
     def _acknowledge_early(self) -> None:
         if (link := self.server.replication.primary_link) and link.is_connected:
@@ -376,7 +376,7 @@ class NodeRuntime:
         return bool(self._deferred_saves) or self.shutdown.has_begun or self.migrations.is_running
 
     def _end_rest(self) -> None:
-        self.reactor.is_resting = self.rest.is_idle
+        self.reactor.is_idle = self.rest.is_idle
         self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 MIN_INTERVAL_SECONDS = 0.05
 """The minimum time between saves that nothing waits for."""
 INTERVAL_SECONDS_PER_NODE = 0.005
-"""That time grows with the cost of a save."""
+"""The minimum time between such saves per known node, because a save writes a line for each."""
 RETRY_SECONDS = 0.5
 
 INDEPENDENT = (

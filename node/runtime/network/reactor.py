@@ -103,7 +103,7 @@ class Reactor:
         self.epoll = poller or new_poller()
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
-        self.is_resting = False
+        self.is_idle = False
         """If so, the node must see every turn. See `rest.py`."""
         self.before_turn: Callable[[Iterable[tuple[int, int]]], None] | None = None
         """Set while an embedded node follows its owner's clock. The compiled loop then stays unused."""
@@ -249,7 +249,7 @@ class Reactor:
         if server.tracking.to_broadcast:
             server.tracking.broadcast()
         is_steady = server.durable is None or server.durable.allows_quick_turns
-        self.allows_quick_turns = is_steady and not self.is_resting
+        self.allows_quick_turns = is_steady and not self.is_idle
         if server.durable is not None:
             server.durable.sort_output()
         while server.outgoing:
