@@ -64,6 +64,8 @@ def seconds(text: str) -> float:
 
 def slot_amount(text: str) -> int:
     """A number of slots, at least one."""
+    if "," in text or "-" in text[1:]:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of slots; to name slots, use --ranges")
     return integer(text, 1, SLOT_COUNT)
 
 

@@ -14,7 +14,7 @@ from shoal.cli.console.argument_values import apply_url
 _SYNONYMS = {
     "start": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
     "shell": "cli", "connect": "cli", "dump": "backup", "export": "backup", "load": "restore",
-    "remove-node": "del-node", "monitor": "top", "--force": "--yes", "-y": "--yes", "-d": "--detach",
+    "remove-node": "del-node", "monitor": "top", "migrate": "reshard", "move": "reshard", "--force": "--yes",
 }  # fmt: skip
 """What other tools call a command or an option."""
 
@@ -59,9 +59,12 @@ class SubcommandParser(argparse.ArgumentParser):
         if not args:
             self.print_help(sys.stderr)
             self.exit(2)
+        if args[0] == "--json" and len(args) > 1:  # other tools take it before the command
+            args.insert(1, args.pop(0))
         url = None
         if not args[0].startswith("-"):
             command, rest = self.find(args[0]), args[1:]
+            _refuse_singular_slot(command, rest)
             url = take_url(command, rest)
             args[1:] = respell_address(command, rest)
         options, unknown = self.parse_known_args(args)
@@ -86,6 +89,13 @@ class SubcommandParser(argparse.ArgumentParser):
         if not suggestion and any(action.dest == "directives" for action in command._actions):
             suggestion = "; a directive for the nodes goes after --, as in: shoal up -- --maxmemory 100mb"
         command.error(f"unrecognized arguments: {' '.join(unknown)}{suggestion}")
+
+
+def _refuse_singular_slot(command: argparse.ArgumentParser, args: Sequence[str]) -> None:
+    """Refuse `--slot 100`. argparse would take it for `--slots 100`, and a hundred other slots would move."""
+    names = [arg.partition("=")[0] for arg in args]
+    if "--slot" in names and "--slots" in option_names(command):
+        command.error("--slot is ambiguous; use --ranges for which slots to move, or --slots for how many")
 
 
 def _suggest(word: str, known: Collection[str]) -> str:

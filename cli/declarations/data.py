@@ -189,7 +189,7 @@ class CheckAof(Command):
         parser.add_argument(
             "--fix", action="store_true", help="truncate the last file after its last valid command"
         )
-        parser.add_argument("--yes", action="store_true", help="do not ask")
+        parser.add_argument("-y", "--yes", action="store_true", help="do not ask")
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.check_aof import run_check_aof

@@ -66,7 +66,7 @@ class Up(Command):
         )
         parser.add_argument("--host", help="address to listen on (default: last value, or 127.0.0.1)")
         parser.add_argument(
-            "--detach", action="store_true", help="return when the cluster is ready, leave it running"
+            "-d", "--detach", action="store_true", help="return when the cluster is ready, leave it running"
         )
         parser.add_argument(
             "--ensure", action="store_true", help="like --detach, but start only the nodes that are down"

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 def add_option(parser: argparse.ArgumentParser, *names: str, **settings: object) -> None:
     """Add an option under each name, with and without redis-cli's `cluster-` prefix."""
     spellings = [f"--{prefix}{name}" for prefix in ("", "cluster-") for name in names]
+    if "yes" in names:
+        spellings.insert(0, "-y")
     parser.add_argument(*spellings, dest=names[0].replace("-", "_"), **settings)  # type: ignore[arg-type]
 
 

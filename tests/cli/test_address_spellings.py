@@ -88,7 +88,9 @@ def test_an_unclear_address_is_refused(line):
     [
         ("start", "up"),
         ("dash", "dashboard"),
-        ("up -d", "--detach"),
+        ("migrate", "reshard"),
+        ("move", "reshard"),
+        ("fix --force", "--yes"),
         ("info --rest", None),
         ("xyz", None),
         ("info --prot 1", "--port"),
@@ -99,3 +101,23 @@ def test_only_a_likely_word_is_suggested(line, meant, capsys):
     with pytest.raises(SystemExit):
         parse(line)
     assert capsys.readouterr().err.partition("did you mean ")[2] == (f"{meant}?\n" if meant else "")
+
+
+@pytest.mark.parametrize(
+    ("line", "usual"),
+    [
+        ("--json status 7100", "status 7100 --json"),
+        ("--json call 7100 PING", "call --json 7100 PING"),
+        ("up -d 7100", "up --detach --port 7100"),
+        ("reshard -y --slo 5", "reshard --yes --slots 5"),
+    ],
+)
+def test_other_spellings_of_an_option_mean_the_same(line, usual):
+    assert parse(line) == parse(usual)
+
+
+@pytest.mark.parametrize("option", ["--slot 100", "--slot=100", "--slots 100-200", "--slots 1,2"])
+def test_the_number_of_a_slot_is_not_taken_for_an_amount(option, capsys):
+    with pytest.raises(SystemExit):
+        parse(f"reshard {option}")
+    assert "use --ranges" in capsys.readouterr().err
