@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 import shutil
-import signal
 import tempfile
 from argparse import Namespace
 from collections import Counter
@@ -16,7 +15,7 @@ import trio
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.choice import find_server
-from shoal.cli.tasks import first_of
+from shoal.cli.tasks import first_of, stop_signals
 from shoal.cli.torture.options import MOVING_FAULTS, OVERLAPPING_FAULTS, SYNC_FAULTS, UPKEEP_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
@@ -86,7 +85,7 @@ async def run_torture(options: Namespace, printer: Printer) -> int:
     first = random.randrange(10**6) if options.seed is None else options.seed
     seeds = range(first, first + options.rounds)
     # Catch signals before the first node starts, so that no node is left running.
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
+    with trio.open_signal_receiver(*stop_signals()) as signals:
 
         async def interrupt() -> None:
             await anext(signals)

@@ -37,7 +37,7 @@ from shoal.cli.local.voting import let_replicas_vote
 from shoal.cli.local.watchdog import watching
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.tasks import first_of
+from shoal.cli.tasks import first_of, stop_signals
 
 _EXIT_WAIT_SECONDS = 1.0
 
@@ -188,7 +188,7 @@ async def _start(
     leave_running = False
     # Catch signals before the first node starts, so that no node is left running.
     with (
-        trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals,
+        trio.open_signal_receiver(*stop_signals()) as signals,
         watching(directory, cluster.run_id),
     ):
         try:

@@ -52,12 +52,15 @@ class Bench:
     def run(self, command: str, *arguments: object) -> Outcome:
         return shoal_process(*self.argv(command, *arguments))
 
-    def start_in_foreground(self, *arguments: object) -> subprocess.Popen[str]:
+    def start_in_foreground(
+        self, *arguments: object, on_hangup: signal.Handlers = signal.SIG_DFL
+    ) -> subprocess.Popen[str]:
         return subprocess.Popen(
             shoal_command(*self.argv("up", "--json", *arguments)),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
+            preexec_fn=lambda: signal.signal(signal.SIGHUP, on_hangup),  # the tests may run under nohup
         )
 
     def address(self, index: int) -> str:
@@ -163,6 +166,15 @@ def test_data_and_roles_survive_a_restart_from_the_same_directory(bench: Bench) 
     assert bench.run("down").status == 0
     other = bench.run("up", "--primaries", 3)
     assert (other.status, "holds 2 primaries" in other.err) == (1, True)
+
+
+def test_a_server_under_nohup_outlives_its_terminal(bench: Bench) -> None:
+    with bench.start_in_foreground("--standalone", on_hangup=signal.SIG_IGN) as process:
+        read_document(process)
+        process.send_signal(signal.SIGHUP)
+        status = bench.run("status").status
+        process.terminate()
+    assert (status, process.returncode) == (0, 0)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
