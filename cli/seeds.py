@@ -10,7 +10,8 @@ from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.ports import is_open
 from shoal.cli.local.selection import select, to_connect
-from shoal.cli.network.addresses import LOCAL_HOST, Address, obvious_address
+from shoal.cli.local.target import target_folder, target_seeds
+from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.topology.usual_ports import usual_address
 
@@ -37,14 +38,19 @@ async def _first_reachable(candidates: Sequence[Address], credentials: Credentia
 def seeds_for_subject(subject: str) -> Sequence[Address]:
     """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down.
 
-    A number alone may be a slot of the local cluster. Without one, it can only be a port.
+    A number alone may be a slot of the local cluster or of SHOAL_TARGET. Without these, it is a port.
+    Other subjects go to the default address if `shoal cli` would, as in a node's container.
     """
     address = obvious_address(subject)
+    if target_seeds() or (address is None and target_folder()):
+        return ()
+    default: Sequence[Address] = ()
     with suppress(CliError):
         if server := to_connect():
             return () if address is None or address in server.cluster.addresses else (address,)
+        default = (Address(LOCAL_HOST, DEFAULT_PORT),)
     address = address or obvious_address(f"localhost:{subject}")
-    return () if address is None else (address,)
+    return default if address is None else (address,)
 
 
 def local_owner(plain: Address) -> LocalServer | None:

@@ -42,6 +42,7 @@ providers.is_local_module_file = lambda path: False
 
 # Without cached bytecode, every process that a test starts would take almost twice as long to start.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+os.environ.pop("SHOAL_TARGET", None)  # the tests would flush and delete that server
 sys.dont_write_bytecode = False
 
 # A shell starts background jobs with SIGINT ignored. The processes that tests interrupt would inherit that.

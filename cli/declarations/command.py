@@ -78,12 +78,15 @@ class Command(Declaration):
             refuse_inside_run(self.name)
         import trio
 
+        from shoal.cli.local.target import apply_target_seeds
         from shoal.cli.network.client import Credentials
         from shoal.cli.node_names import resolve_node_options
         from shoal.cli.seeds import choose_seed
         from shoal.cli.tls_choice import choose_tls
 
         self.prepare(options)
+        if "seeds" in options:
+            apply_target_seeds(options)
         if options.database and not self.reads_database:  # scripts end any URL in /0
             print_stderr(f"shoal {self.name} covers all databases, not only database {options.database}.")
         password = ask_password("") if options.askpass else options.password

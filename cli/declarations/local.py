@@ -103,6 +103,8 @@ class Up(Command):
         from shoal.cli.local.failed_start import forget_failed_start
         from shoal.cli.local.state import default_directory
 
+        if not options.dir:
+            _start_at_target(options)
         options.plain = options.plain or options.plain_port is not None
         if options.plain_port is None and options.port == 0:
             options.plain_port = 0
@@ -134,6 +136,18 @@ class Up(Command):
             detach=options.detach or options.ensure,
             ensure=options.ensure,
         )
+
+
+def _start_at_target(options: Namespace) -> None:
+    """Take the default of --port or --dir from SHOAL_TARGET."""
+    from shoal.cli.local.target import NEEDS_LOCAL_TARGET, target_folder, target_port, target_seeds
+
+    if options.port is None and target_seeds():
+        raise CliError(NEEDS_LOCAL_TARGET)
+    if target_port() is None:
+        options.dir = target_folder()
+    elif options.port is None:
+        options.port = target_port()
 
 
 def _refuse_conflicts(options: Namespace) -> None:
@@ -345,7 +359,7 @@ def _require_host(options: Namespace, server: LocalServer) -> LocalServer:
 
 def _add_directory(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--dir", type=path_name, help="where the nodes keep their data (default: ~/.local/state/shoal/PORT)"
+        "--dir", type=path_name, help="where the nodes keep their data (default: SHOAL_TARGET, or ~/.local/state/shoal/PORT)"
     )
 
 
@@ -356,9 +370,10 @@ def _given_directory(options: Namespace) -> Path | None:
 def _choose(options: Namespace) -> LocalServer:
     """Return the server that a command is for. Say which one that is, if it is not obvious."""
     from shoal.cli.local.selection import to_manage
+    from shoal.cli.local.target import target_folder
 
     server, has_others = to_manage(_given_directory(options), options.port)
-    if has_others and not (options.dir or options.port):
+    if has_others and not (options.dir or options.port or target_folder()):
         print_stderr(escape(f"Using {server.name}. For the other local servers, see shoal ls."))
     return _require_host(options, server)
 

@@ -27,7 +27,7 @@ def add_option(parser: argparse.ArgumentParser, *names: str, **settings: object)
 def add_seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
     """Add the seed argument. It may be several words if it is the only positional argument (`alone`)."""
     help_text = "any node, or several separated by commas; also -h HOST -p PORT; a port alone means this"
-    help_text += " machine; default: what shoal up started"
+    help_text += " machine; default: SHOAL_TARGET, or what shoal up started"
     parser.add_argument(
         "seeds", nargs="*" if alone else None, action=SeedAction, metavar="HOST:PORT", help=help_text
     )

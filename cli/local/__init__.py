@@ -2,7 +2,7 @@
 
 - state.py: cluster.json, through which later commands find the cluster. Start here.
 - inventory.py, selection.py: all local servers, and the rule for which one a command means.
-- current_run.py: the exception to that rule inside `shoal run`.
+- target.py, current_run.py: how SHOAL_TARGET and `shoal run` take part in that rule.
 - choice.py, startup.py, banner.py: the steps of `shoal up`. It decides what to start, waits, and reports.
 - nodes.py: starting, watching and stopping the server processes.
 - unsaved.py: the nodes that must keep running, because they have the only copy of their data.

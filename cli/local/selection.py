@@ -1,8 +1,9 @@
 """The rule that says which local server a command means. All commands ask here.
 
 1. `--dir` or the port of a node names a server. A plain port does too, and so the printed URL.
-2. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
-3. If that leaves several, the usual one is a guess: the cluster of a bare `shoal up`, or the server of
+2. Otherwise SHOAL_TARGET names it, if that is set. No other server stands in for a stopped or missing one.
+3. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
+4. If that leaves several, the usual one is a guess: the cluster of a bare `shoal up`, or the server of
    `shoal up --standalone`. Commands that may change keys refuse a guess.
 
 A server with its own `--dir` is never meant unless it is named, because it may be another project's.
@@ -21,6 +22,7 @@ from shoal.cli.local.current_run import ENDED, HOW_TO_LEAVE, run_folder
 from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
 from shoal.cli.local.ports import is_open, node_at
 from shoal.cli.local.state import FIRST_PORT, default_directory, default_root, load_state
+from shoal.cli.local.target import NEEDS_LOCAL_TARGET, TARGET, target_folder, target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST
 
 _AT_LOCAL_HOST = (LOCAL_HOST, "localhost", "0.0.0.0")
@@ -51,7 +53,10 @@ def select(directory: Path | None = None, port: int | None = None, *, usual_firs
         candidates = _in_folder(inventory.servers, directory, port)
     elif port is not None:
         usual = [server for server in inventory.servers if usual_first and port in server.cluster.ports]
-        candidates = _with_port(usual or inventory.servers, port)
+        targets = _with_port(_named_by_target(inventory.servers), port)
+        candidates = targets or _with_port(usual or inventory.servers, port)
+    elif target_folder() or target_seeds():
+        candidates = _named_by_target(inventory.servers)
     else:
         candidates = _prefer(list(filter(_has_default_folder, inventory.servers)), _is_running)
     if len(candidates) == 1:
@@ -73,13 +78,18 @@ def to_delete(directory: Path | None, port: int | None) -> LocalServer:
 
     So a script whose `shoal up` failed on a taken port does not delete the server that has the port. A bare
     `shoal up` and `shoal down --delete` work beside other servers, unless one of these was started later.
+    A server whose folder is gone can also be named by its first port, unless that port has a default folder.
     """
     selection = select(directory, port, usual_first=True)
     if not (server := selection.server):
         raise _not_found(selection, directory, port, "down --delete")
-    is_sure = is_same_folder(server.directory, directory or default_directory(port or FIRST_PORT))
+    named = directory or target_folder()
+    folder = named or default_directory(port or FIRST_PORT)
+    is_sure = is_same_folder(server.directory, folder)
+    if named is None and server.is_lost and port == server.cluster.ports[0]:
+        is_sure = is_sure or load_state(folder) is None
     choices = [server]
-    if directory is None and port is None:
+    if named is None and port is None:
         choices = selection.inventory.servers
         rivals = [other for other in selection.others if other.is_running or not server.is_running]
         rivals = [other for other in rivals if _has_default_folder(other) or not server.is_running]
@@ -101,6 +111,10 @@ def to_connect() -> LocalServer | None:
         return selection.server
     if run_folder():
         raise CliError("the server of this run is down; start it with shoal restart")
+    if target := target_folder():
+        if selection.server is None:
+            raise _not_found(selection, None, None)
+        raise CliError(f"{TARGET} names the server in {target}, which is stopped; start it with shoal up")
     for folder, problem in selection.inventory.unreadable.items():
         if _is_default_folder(folder):
             raise problem
@@ -141,6 +155,11 @@ def _select_in_run(folder: Path, directory: Path | None, port: int | None) -> Se
     if has_port and is_same_folder(directory or folder, folder):
         return Selection(server, [server], Inventory([server]))
     return Selection(None, [], Inventory([server]))
+
+
+def _named_by_target(servers: Sequence[LocalServer]) -> list[LocalServer]:
+    folder = target_folder()
+    return _in_folder(servers, folder, None) if folder else []
 
 
 def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
@@ -218,6 +237,11 @@ def _not_found(selection: Selection, directory: Path | None, port: int | None, c
         return CliError(
             "several local servers fit; say which one you mean", _choices(selection.candidates, command)
         )
+    if directory is None and port is None:
+        if target_seeds():
+            return CliError(NEEDS_LOCAL_TARGET)
+        if target := target_folder():
+            return CliError(f"{TARGET} names {target}, which holds no server; start one with shoal up")
     folder = directory or default_directory(port or FIRST_PORT)
     return selection.inventory.unreadable.get(folder) or CliError(
         f"no cluster in {folder}; start one with shoal up, or name another --dir or --port (see shoal ls)",

@@ -14,6 +14,7 @@ from shoal.cli.local.membership import read_membership, seed_addresses
 from shoal.cli.local.ports import plain_port
 from shoal.cli.local.selection import to_connect
 from shoal.cli.local.state import LocalCluster, load_state
+from shoal.cli.local.target import apply_target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.shell.shards import (
@@ -36,6 +37,7 @@ class Session:
 
     def __init__(self, options: Namespace) -> None:
         options.seeds = _given_addresses(options)
+        apply_target_seeds(options)
         server = None if options.seeds else to_connect()
         self._local = local = server.cluster if server else None
         self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]

@@ -18,7 +18,10 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
 from shoal.cli.local.selection import select, to_connect, to_delete
 from shoal.cli.local.state import LocalCluster, require_state, save_state
+from shoal.cli.local.target import apply_target_seeds
+from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
+from shoal.cli.seeds import seeds_for_subject
 from shoal.cli.shell.session import Session
 from shoal.support.processes import ProcessIdentity, identify, start_of
 from tests.cli.conftest import eventually, shoal
@@ -289,3 +292,66 @@ def test_cli_goes_to_port_6379_if_the_own_server_listens_there(machine, host, go
 def test_the_damaged_record_of_another_project_does_not_stop_cli(machine):
     (machine.add(7000, folder="own") / "cluster.json").write_text("{")
     assert cli_goes_to_6379()
+
+
+def test_the_first_port_deletes_a_server_whose_own_folder_is_gone(machine):
+    shutil.rmtree(machine.add(7100, runs=True, folder="own", count=2))
+    assert shoal("down", "--delete", 7101).status == 1
+    assert shoal("down", "--delete", 7100).status == 0
+    assert listed() == []
+
+
+@pytest.mark.parametrize(
+    ("target", "managed", "connected"),
+    [
+        ("running", 7100, 7100),
+        ("stopped", 7200, None),
+        ("missing", None, None),
+        ("7300", 7300, 7300),
+        ("7100", None, None),
+        ("99999", None, None),
+    ],
+)
+def test_no_other_server_stands_in_for_the_target(machine, monkeypatch, target, managed, connected):
+    machine.add(7100, runs=True, folder="running")
+    machine.add(7200, folder="stopped")
+    machine.add(7300, runs=True)
+    machine.add(7000, runs=True)
+    monkeypatch.chdir(machine.home)
+    monkeypatch.setenv("SHOAL_TARGET", target)
+    assert port_of(lambda: select().server) == managed
+    assert port_of(lambda: to_delete(None, None)) == managed
+    assert port_of(to_connect) == connected
+
+
+def test_port_6379_does_not_stand_in_for_a_missing_target(machine, monkeypatch):
+    assert seeds_for_subject("cluster") == (Address(HOST, 6379),)
+    monkeypatch.setenv("SHOAL_TARGET", str(machine.home / "missing"))
+    assert seeds_for_subject("cluster") == seeds_for_subject("6379") == ()
+    with pytest.raises(CliError, match="holds no server"):
+        to_connect()
+
+
+def test_a_port_of_the_target_does_not_name_the_server_that_took_it(machine, monkeypatch):
+    other = machine.add(7000, runs=True)
+    monkeypatch.setenv("SHOAL_TARGET", str(machine.home / "own"))
+    assert shoal("down", "--delete", 7000).status == 1
+    machine.add(7000, folder="own")
+    assert shoal("down", 7000).lines == ["[OK] No node was running."]
+    assert shoal("down", "--dir", other).lines == ["[OK] Stopped 1 node."]
+
+
+def test_an_address_as_the_target_is_only_for_commands_that_connect(machine, monkeypatch):
+    machine.add(7000, runs=True)
+    monkeypatch.setenv("SHOAL_TARGET", "redis://ada:secret@localhost:7500/2")
+    for line in ("up", "down", "down --delete", "logs"):
+        assert "SHOAL_TARGET holds an address" in shoal(*line.split()).err
+    parser = build_parser()
+    for line, expected in {
+        "info": (7500, "secret", 2),
+        "cli -n 0 -a other": (7500, "other", 0),
+        "info 7600": (7600, None, None),
+    }.items():
+        options = parse_arguments(parser, line.split())
+        apply_target_seeds(options)
+        assert (options.seeds[0].port, options.password, options.database) == expected
