@@ -9,6 +9,7 @@ from shoal.cli.local.folders import delete_cluster
 from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import STOP_TIMEOUT, kill_processes, stop_processes
+from shoal.cli.local.port_change import finish_port_change
 from shoal.cli.local.ports import node_at
 from shoal.cli.local.state import add_to_index, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
@@ -20,6 +21,7 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         return await _stop_lost(server, printer, delete=delete)
     directory = server.directory
     with locked(directory):
+        finish_port_change(directory)
         cluster = require_state(directory)
         if delete and port is not None and not node_at(cluster, port):
             raise CliError(f"the cluster in {directory} has no node on port {port}; nothing was deleted")

@@ -28,6 +28,7 @@ from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_
 from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
+from shoal.cli.local.port_change import change_ports, finish_port_change, shift_ports
 from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
@@ -55,6 +56,7 @@ async def run_up(
     """Start the nodes, and supervise them unless `detach` is set. With `ensure`, they may run already."""
     with ExitStack() as starting:
         starting.enter_context(_reserved(directory))
+        finish_port_change(directory)
         recorded = load_state(directory)
         if not ensure and recorded and recorded.alive:
             raise CliError(
@@ -96,7 +98,9 @@ def _place(
     exposure = Exposure.of(recorded, home, command.directives, command.include_folder, credentials)
     cluster = choose_host(recorded, request.host, exposure)
     members = read_membership(directory, recorded)
-    require_free_ports(cluster, members.ports, command.directives)
+    shift = request.port - cluster.ports[0] if request.port else 0
+    shifted = shift_ports(cluster, shift)
+    require_free_ports(shifted, [port + shift for port in members.ports], command.directives)
     require_free_socket(effective_values(home, command.directives, command.include_folder))
     if cluster.formed and cluster.host != recorded.host:
         printer.step(f"Moving the {cluster.kind} from {recorded.host} to {cluster.host}")
@@ -108,8 +112,11 @@ def _place(
                 f"The certificates may not name {cluster.host}. For new ones, stop the nodes "
                 f"and delete {directory / FOLDER}."
             )
-    explain_wildcard(cluster, exposure, printer)
-    return cluster
+    if shift:
+        printer.step(f"Moving the {cluster.kind} from port {cluster.ports[0]} to port {shifted.ports[0]}")
+        change_ports(directory, cluster, shifted)
+    explain_wildcard(shifted, exposure, printer)
+    return shifted
 
 
 def _explain_settings(

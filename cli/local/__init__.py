@@ -11,6 +11,7 @@
 - watchdog.py: stopping them when `shoal up` is killed.
 - ports.py, certificates.py, plug_ins.py: a node's ports, the files of `--tls`, and where its plug-ins are.
 - default_ports.py: other ports for a new server whose default ones are taken.
+- port_change.py: moving a stopped server to other ports.
 - shared_port.py, voting.py: what keeps the URL, and a cluster of one or two shards, working after a kill.
 - settings.py, directives.py: each node's configuration file, and the directives that override it.
 - included.py, input_files.py: the files that directives include or name.

@@ -147,10 +147,27 @@ def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalClus
     if not recorded.same_shape(wanted):
         shape = f"{count(recorded.primaries, 'primary')} with {count(recorded.replicas, 'replica')} each"
         raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {anew}")
+    if wanted.ports[0] != recorded.ports[0]:
+        _require_movable(recorded)
     if request.tls and not recorded.tls:
         raise CliError(f"{holds} a {recorded.kind} without TLS; {anew}")
     if request.plain and recorded.formed and not recorded.plain_port:
         _require_convertible(request, recorded)
+
+
+def _require_movable(cluster: LocalCluster) -> None:
+    """Raise CliError unless the nodes can get other ports."""
+    folder = shlex.quote(cluster.directory)
+    if cluster.alive:
+        raise CliError(
+            f"the {cluster.kind} is running at {cluster.addresses[0]}; "
+            f"to change its --port, first run shoal down --dir {folder}"
+        )
+    if not cluster.formed:
+        raise CliError(
+            f"the first start at {cluster.addresses[0]} has not finished; "
+            f"choose another --dir, or erase this one with shoal down --delete --dir {folder}"
+        )
 
 
 def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:

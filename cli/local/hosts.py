@@ -120,12 +120,12 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
         for port in members.ids:
             home = node_directory(directory, port)
             nodes_file = Storage.of(home, old.directives).nodes_file
-            _replace_file(nodes_file, _SAVED_ADDRESS.sub(moved, nodes_file.read_bytes()))
+            replace_file(nodes_file, _SAVED_ADDRESS.sub(moved, nodes_file.read_bytes()))
             if effective_values(home, ()).get(ANNOUNCE) == old.host:  # CONFIG REWRITE has saved it
                 change_settings(home / SETTINGS_FILE, {ANNOUNCE: '""'})
 
 
-def _replace_file(path: Path, data: bytes) -> None:
+def replace_file(path: Path, data: bytes) -> None:
     """A crash must leave the old or the new nodes.conf, because it holds the node's votes."""
     temporary = path.with_name(f"{path.name}.tmp-{os.getpid()}")
     with temporary.open("wb") as file:

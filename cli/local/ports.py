@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+import shlex
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -103,7 +104,7 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
                 f"port {port} is too high: its bus port would be {port + BUS_PORT_OFFSET}; "
                 f"choose a --port below {MAX_PORT - BUS_PORT_OFFSET}"
             )
-        _require_free(host, port, "port", _advice(cluster, port))
+        _require_free(host, port, "port", _advice(cluster, port), _port_option(cluster))
         if not cluster.standalone:
             _require_free(host, port + BUS_PORT_OFFSET, "bus port", _advice(cluster, port))
         for directive, use in EXTRA_PORTS.items():
@@ -138,13 +139,22 @@ def require_free_socket(values: Mapping[str, str]) -> None:
                 )
 
 
+def _port_option(cluster: LocalCluster) -> str:
+    """Say how to choose another port. Without --dir, that would start an empty server in another folder."""
+    if cluster.formed and not cluster.alive:
+        return f"--port, which keeps the data: shoal up --dir {shlex.quote(cluster.directory)} --port PORT"
+    return "--port"
+
+
 def _advice(cluster: LocalCluster, port: int) -> str:
-    if cluster.standalone and port == DEFAULT_PORT:
+    if cluster.formed and cluster.alive and port in cluster.ports:
+        return "stop what uses it, or run shoal down and start the cluster with its --dir and another --port"
+    if cluster.standalone and port == DEFAULT_PORT and not cluster.formed:
         return (
             "Redis may be running there. Stop it, or run shoal up --standalone --port 6380 "
             "and connect with redis.Redis(port=6380)"
         )
-    return "stop what uses it, or choose another --port"
+    return f"stop what uses it, or choose another {_port_option(cluster)}"
 
 
 def _extra_advice(port: int, option: str) -> str:

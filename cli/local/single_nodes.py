@@ -14,6 +14,7 @@ from shoal.cli.local.directives import effective_values, merge
 from shoal.cli.local.folders import delete_node, require_unused
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.plug_ins import search_path
+from shoal.cli.local.port_change import finish_port_change
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.state import (
     SETTINGS_FILE,
@@ -51,6 +52,7 @@ async def start_node(
     directory: Path, cluster: LocalCluster, port: int, credentials: Credentials
 ) -> ProcessIdentity:
     """Start a node with the recorded command, and wait until it has loaded. The caller holds the lock."""
+    finish_port_change(directory)
     address = Address(cluster.host, port)
     require_free_ports(cluster, [port], cluster.directives)
     command = ServerCommand(

@@ -92,9 +92,7 @@ class LocalCluster:
         return replace(self, processes=tuple(started.get(port, self.process_of(port)) for port in self.ports))
 
     def same_shape(self, other: LocalCluster) -> bool:
-        return (self.ports[0], self.primaries, self.replicas) == (
-            other.ports[0], other.primaries, other.replicas
-        )  # fmt: skip
+        return (self.primaries, self.replicas) == (other.primaries, other.replicas)
 
 
 def default_directory(port: int) -> Path:
