@@ -16,18 +16,24 @@ SLOW_COMMANDS_KEPT = 100
 
 
 def command_rows(survey: Survey) -> list[CommandRow]:
-    """The commands that took the most time on the primaries in the last rounds."""
+    """The commands that took the most time on the primaries in the last rounds.
+
+    The commands for polling are left out. The tool subtracts its own calls, but not those of a second
+    dashboard or a health check, which cost more than a light application does.
+    """
     calls: Counter[str] = Counter()
     times: Counter[str] = Counter()
     rates: defaultdict[str, float] = defaultdict(float)
     for member in survey.primaries:
-        activities = member.reading.activities if member.reading else ()
-        seconds = sum(each.seconds for each in activities)
-        for activity in activities:
-            times.update(activity.counts.microseconds)
+        if (reading := member.reading) is None:
+            continue
+        seconds = sum(each.seconds for each in reading.activities)
+        for activity in reading.activities:
             for name, count in activity.counts.calls.items():
-                calls[name] += count
-                rates[name] += count / seconds
+                if name not in reading.polling_commands:
+                    times[name] += activity.counts.microseconds[name]
+                    calls[name] += count
+                    rates[name] += count / seconds
     return [
         CommandRow(command_title(name), rates[name], time / calls[name], time / (times.total() or 1))
         for name, time in times.most_common(ROWS_SHOWN)

@@ -28,7 +28,7 @@ from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
 
 SETTINGS_SECONDS = 10
-_SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace reasons"
+_SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace reasons hotkeys"
 _DIRECTIVES = (
     CLUSTER_MODE,
     "cluster-node-timeout",
@@ -71,6 +71,7 @@ class Reader:
                 reading.endpoint_type = parse_endpoint_type(await self._ask(("CLUSTER", "SLOTS")))
         if self._with_traffic:
             await self._read_traffic(reading)
+        reading.polling_commands = self._requests.command_names
         reading.forbidden = self._requests.forbidden
         return reading
 

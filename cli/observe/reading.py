@@ -51,6 +51,8 @@ class Reading:
     hot_keys: Sequence[HotKey] | None = None
     slow_commands: Sequence[SlowCommand] | None = None
     spikes: Sequence[Spike] = ()
+    polling_commands: frozenset[str] = frozenset()
+    """The commands with which the tool reads the node, as INFO commandstats names them."""
     forbidden: Sequence[str] = ()
     """The commands that the ACL user may not run, such as SLOWLOG GET."""
     endpoint_type: EndpointType = EndpointType.IP

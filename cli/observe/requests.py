@@ -31,6 +31,12 @@ class Requests:
         titles = (title for title, (_, error) in self._refusals.items() if error.code == "NOPERM")
         return sorted({"INFO" if title.startswith("INFO") else title for title in titles})
 
+    @property
+    def command_names(self) -> frozenset[str]:
+        """The names that INFO commandstats may have for the commands so far: with a subcommand or without."""
+        names = {title.lower().replace(" ", "|") for title in self.titles}
+        return frozenset(names | {name.partition("|")[0] for name in names})
+
     def take_counts(self) -> Counts:
         """What the requests have added to the node's counters since the last call."""
         own, self._own = self._own, Counts()

@@ -52,6 +52,13 @@ def _parse_session(session: dict[bytes, Reply]) -> list[HotKey] | None:
     return [HotKey(name, as_number(total) / seconds, unit) for name, total in totals.items()]
 
 
+@dataclass(frozen=True, slots=True)
+class _Window:
+    keys: list[HotKey]
+    sampled_seconds: float
+    """Its length times the share of commands that were sampled. A rate times this gives the samples."""
+
+
 class KeyMeter:
     """Averages one node's sampled rates, and drops the keys that were sampled by chance.
 
@@ -60,31 +67,37 @@ class KeyMeter:
     """
 
     def __init__(self) -> None:
-        self._windows: deque[list[HotKey]] = deque(maxlen=WINDOWS_KEPT)
+        self._windows: deque[_Window] = deque(maxlen=WINDOWS_KEPT)
 
-    def measure(self, reply: Reply, settings: Mapping[str, str]) -> list[HotKey] | None:
-        """Take a reply to HOTKEYS GET, and return the hot keys, hottest first."""
+    def measure(self, reply: Reply, fields: Mapping[str, str]) -> list[HotKey] | None:
+        """Return the hot keys, hottest first, from a reply to HOTKEYS GET and the node's INFO and CONFIG."""
         keys = parse_hot_keys(reply)
         if keys is None or any(key.unit != SAMPLED_UNIT for key in keys):
             self._windows.clear()
             return keys
-        if not (keys and self._windows and keys == self._windows[-1]):  # else the window has not ended yet
-            self._windows.append(keys)
-        percent, seconds = (
-            as_number(settings.get(name)) or 1
-            for name in ("hotkeys-sampling-percentage", "hotkeys-window-seconds")
-        )
+        self._add_window(keys, fields)
         sums: Counter[tuple[bytes, int]] = Counter()
+        samples: Counter[tuple[bytes, int]] = Counter()
         seen: Counter[tuple[bytes, int]] = Counter()
         for window in self._windows:
-            seen.update({(key.name, key.database) for key in window})
-            for key in window:
+            seen.update({(key.name, key.database) for key in window.keys})
+            for key in window.keys:
                 sums[key.name, key.database] += int(key.rate)
+                samples[key.name, key.database] += round(key.rate * window.sampled_seconds)
         return [
             HotKey(name, total / len(self._windows), SAMPLED_UNIT, database)
             for (name, database), total in sums.most_common(BUSIEST)
-            if seen[name, database] > 1 and round(total * seconds * percent / 100) >= MIN_SAMPLES
+            if seen[name, database] > 1 and samples[name, database] >= MIN_SAMPLES
         ]
+
+    def _add_window(self, keys: list[HotKey], fields: Mapping[str, str]) -> None:
+        """Skip a sampled window that was read twice. Exact windows are equal whenever the load is steady."""
+        seconds = as_number(fields.get("hotkeys-window-seconds")) or 1
+        percent = as_number(fields.get("hotkeys-sampling-percentage")) or 1
+        if fields.get("hotkeys_last_window_exact") == "1":
+            self._windows.append(_Window(keys, seconds))
+        elif not (keys and self._windows and keys == self._windows[-1].keys):
+            self._windows.append(_Window(keys, seconds * percent / 100))
 
 
 class SlotMeter:

@@ -174,6 +174,14 @@ def test_a_key_is_hot_only_with_several_samples_in_several_windows():
     assert [measure() for _ in range(3)][-1] == {}
 
 
+def test_a_steady_low_rate_is_hot_if_the_node_counted_every_access():
+    reply = [[b"key", b"hot", b"qps", 20], [b"key", b"rare", b"qps", 1]]
+    meter = KeyMeter()
+    for _ in range(4):
+        keys = meter.measure(reply, {"hotkeys_last_window_exact": "1"})
+    assert [(key.name, key.rate) for key in keys] == [(b"hot", 20)]
+
+
 def test_counters_lose_the_tools_own_share_and_survive_a_reset():
     def counts(info: int, get: int, errors: int) -> Counts:
         fields = {

@@ -73,6 +73,11 @@ async def test_the_figures_are_those_of_the_clients_even_after_a_restart(tmp_pat
             assert sample.slowest_us >= sample.latency_us > 0
             slow = [each.command for each in overview.slow_log if each.command not in ("PING", "SAVE")]
             assert slow == ["GET c", "GET b", "GET a", r"GET \x1b<b>", r"SET \x1b<b> 1"]
+
+            node.ask("INFO")  # as a second dashboard does
+            node.ask("LATENCY", "LATEST")
+            await monitor.update(inf)
+            assert {each.name for each in monitor.overview.commands} == {"SET", "GET", "SAVE"}
             assert overview.nodes[0].disk.endswith("ago")
 
             node.ask(

@@ -18,12 +18,17 @@ CANDIDATES = 256
 MAX_WAITING_SAMPLES = 50
 ACCESSES_PER_TICK = 5000
 """Beyond this, the rates sample less than the configured share, in the same way as a `Sampler`."""
+QUIET_ACCESSES_PER_SECOND = 500
+"""After a window with fewer, the next one counts every access, until it has seen twice as many."""
 PROFILED_PER_TICK = 500
 """Beyond this, a profile takes fewer samples, so that it cannot overload a node that is already hot."""
 
 
 class KeyRates:
-    """The most accessed keys of the last complete time window."""
+    """The most accessed keys of the last complete time window.
+
+    A small sample of a quiet node's commands would show nothing, so such a node counts all of them.
+    """
 
     def __init__(self, context: ServerContext) -> None:
         self._config, self._keyspace = context.config, context.keyspace
@@ -35,44 +40,60 @@ class KeyRates:
         self.hottest: list[tuple[bytes, int, int]] = []
         """Key, database and accesses per second."""
         self.last_samples = self.last_duration_ms = 0
+        self.was_exact = False
+        """Whether the last window counted every access."""
         self._weight, self._taken = 1, 0
         self._begin_window()
 
-    def _begin_window(self) -> None:
+    def _begin_window(self, *, is_exact: bool = False) -> None:
         self.samples.clear()
         self._counts: Counter[tuple[int, bytes]] = Counter()
+        """The estimated accesses, multiplied by the sampling percentage so that they are integers."""
+        self._sum_of_counts = 0
+        self._is_exact = is_exact
         self._total, self._began_ms = 0, self._keyspace.steady_ms
 
     @property
     def probability(self) -> float:
         """How likely the next command is to be a sample. The other methods can change it."""
         config = self._config
-        return config.hotkeys_sampling_percentage / 100 / self._weight if config.hotkeys_top_k else 0
+        return config.hotkeys_sampling_percentage / self._count_per_sample if config.hotkeys_top_k else 0
+
+    @property
+    def _count_per_sample(self) -> int:
+        return self._config.hotkeys_sampling_percentage if self._is_exact else 100 * self._weight
 
     def count_samples(self) -> None:
-        counts, weight = self._counts, self._weight
+        config, counts = self._config, self._counts
+        increment = self._count_per_sample
         for sample in self.samples:
-            counts[sample] = counts.get(sample, 0) + weight
-        self._counts = keep_heaviest(counts, self._config.hotkeys_top_k + CANDIDATES)
+            counts[sample] = counts.get(sample, 0) + increment
+        self._counts = keep_heaviest(counts, config.hotkeys_top_k + CANDIDATES)
+        self._sum_of_counts += increment * len(self.samples)
         self._total += len(self.samples)
-        self._taken += len(self.samples)
+        if self._is_exact:
+            self._is_exact = self._total < 2 * QUIET_ACCESSES_PER_SECOND * config.hotkeys_window_seconds
+        else:
+            self._taken += len(self.samples)
         self.samples.clear()
-        if 100 * self._taken >= ACCESSES_PER_TICK * self._config.hotkeys_sampling_percentage:
-            self._weight, self._taken = weight * THINNING, 0
+        if 100 * self._taken >= ACCESSES_PER_TICK * config.hotkeys_sampling_percentage:
+            self._weight *= THINNING
+            self._taken = 0
 
     def tick(self) -> None:
-        """Complete the window if it is due, and return to the configured probability."""
+        """Complete the window if it is due, and undo the thinning of the last tick."""
         self.count_samples()
         self._weight, self._taken = 1, 0
         config, duration_ms = self._config, self._keyspace.steady_ms - self._began_ms
         if duration_ms < 0:  # the first turn has set the monotonic clock
             self._begin_window()
         elif duration_ms >= 1000 * config.hotkeys_window_seconds:
-            scale = 100 / config.hotkeys_sampling_percentage * 1000 / duration_ms
+            scale = 1000 / duration_ms / config.hotkeys_sampling_percentage
             top = self._counts.most_common(config.hotkeys_top_k)
             self.hottest = [(key, database, round(count * scale)) for (database, key), count in top]
             self.last_samples, self.last_duration_ms = self._total, duration_ms
-            self._begin_window()
+            self.was_exact = self._is_exact
+            self._begin_window(is_exact=self._sum_of_counts * scale < QUIET_ACCESSES_PER_SECOND)
 
 
 @dataclass(slots=True)

@@ -471,6 +471,7 @@ def _hotkeys(server: Server) -> str:
         f"hotkeys-tracking-active:{int(server.traffic.is_profiling)}\r\n"
         f"hotkeys_last_window_samples:{server.traffic.rates.last_samples}\r\n"
         f"hotkeys_last_window_duration_ms:{server.traffic.rates.last_duration_ms}\r\n"
+        f"hotkeys_last_window_exact:{int(server.traffic.rates.was_exact)}\r\n"
     )
 
 

@@ -186,6 +186,26 @@ def test_both_can_be_switched_off_and_on():
     assert (slot_bytes(client), rates(client)) == ((20, 5), {"b": 1})
 
 
+def test_a_quiet_node_counts_every_access_and_a_busy_one_samples():
+    world = World()
+    client = world.client()
+
+    def run_window(pipelines):
+        for _ in range(pipelines):
+            client.send(pipeline("GET a", "GET b") * 20)
+            client.received()
+        world.pass_time(1000)
+        info = fields(client("INFO", "hotkeys"))
+        return int(info["hotkeys_last_window_exact"]), int(info["hotkeys_last_window_samples"])
+
+    run_window(0)
+    assert run_window(1) == (1, 40)
+    assert rates(client) == {"a": 20, "b": 20}
+    assert run_window(75) == (0, pytest.approx(1050, abs=50))
+    assert sum(rates(client).values()) == pytest.approx(3000, rel=0.4)
+    assert run_window(25) == (0, pytest.approx(10, abs=10))
+
+
 def test_rates_are_per_database_and_per_second_of_the_last_window():
     world = World(hotkeys_sampling_percentage=100, hotkeys_window_seconds=2, hotkeys_top_k=2)
     client = world.client()
