@@ -359,7 +359,9 @@ def _require_host(options: Namespace, server: LocalServer) -> LocalServer:
 
 def _add_directory(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--dir", type=path_name, help="where the nodes keep their data (default: SHOAL_TARGET, or ~/.local/state/shoal/PORT)"
+        "--dir",
+        type=path_name,
+        help="where the nodes keep their data (default: SHOAL_TARGET, or ~/.local/state/shoal/PORT)",
     )
 
 

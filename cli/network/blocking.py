@@ -2,14 +2,18 @@
 
 Unlike client.py, it keeps the type of every reply and accepts replies of any size, because a user may ask
 for anything. Memory still grows only with the bytes that arrive.
+
+hiredis cannot parse for it: it returns a simple string and a bulk string alike, and they print differently.
 """
 
 from __future__ import annotations
 
+import re
+import select
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import NoReturn
 
 from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
@@ -20,6 +24,7 @@ _MAX_DEPTH = 128
 _MAX_DIGITS = 20
 _READ_BYTES = 1 << 20
 _CONNECT_TIMEOUT = 5.0
+_ONE_LINE_REPLIES = re.compile(rb"(?:[-+:].*\n)*")
 
 Command = Sequence[bytes | str | int]
 
@@ -47,11 +52,21 @@ class Frame:
     def is_error(self) -> bool:
         return self.kind in "-!"
 
+    @property
+    def is_cross_slot(self) -> bool:
+        return self.is_error and self.data.startswith(b"CROSSSLOT ")
+
     def checked(self) -> Frame:
         """Return this reply, or raise ReplyError if it is an error."""
         if self.is_error:
             raise ReplyError(self.text)
         return self
+
+
+_COMMON_REPLIES = {
+    line + b"\r\n": Frame(chr(line[0]), line[1:]) for line in (b"+OK", b"+QUEUED", b":0", b":1")
+}
+"""A bulk load gets millions of these."""
 
 
 class BlockingClient:
@@ -110,13 +125,50 @@ class BlockingClient:
         self.send_bytes(b"".join(map(encode_command, commands)))
 
     def send_bytes(self, data: bytes) -> None:
-        with self._closing_on_failure():
+        try:
             self._socket.sendall(data)
+        except BaseException as problem:
+            self._fail(problem)
 
     def receive(self) -> Frame:
-        """Wait for the next reply, which may be an error."""
-        with self._closing_on_failure():
+        """Wait for the next reply, which may be an error or a push message."""
+        try:
             return self._read_frame(0)
+        except BaseException as problem:
+            self._fail(problem)
+
+    def receive_reply(self) -> Frame:
+        """Like `receive`, but skip push messages, such as the invalidations of CLIENT TRACKING."""
+        reply = self.receive()
+        while reply.kind == ">":
+            reply = self.receive()
+        return reply
+
+    def receive_available(self) -> Iterator[Frame]:
+        """Yield replies until the socket is empty. Some may remain in the buffer."""
+        while self.has_input():
+            try:
+                lines = _ONE_LINE_REPLIES.match(self._input.peek())  # these need no system call each
+            except BaseException as problem:
+                self._fail(problem)
+            assert lines is not None
+            for _ in range(lines[0].count(b"\n") or 1):
+                yield self.receive()
+
+    def receive_bytes(self) -> bytes:
+        """Wait for input, and return it unparsed. None remains in the buffer."""
+        try:
+            data = self._input.read1(_READ_BYTES)
+        except BaseException as problem:
+            self._fail(problem)
+        if not data:
+            self._fail(ConnectionError("the server closed it"))
+        return data
+
+    def has_input(self) -> bool:
+        """Whether the socket has unread bytes, or the server has closed it."""
+        readable, _, _ = select.select([self._socket], [], [], 0)
+        return bool(readable)
 
     def close(self) -> None:
         self._input.close()
@@ -134,19 +186,17 @@ class BlockingClient:
                 f"TLS with {self.address} failed {describe_failure(problem)}"
             ) from problem
 
-    @contextmanager
-    def _closing_on_failure(self) -> Iterator[None]:
-        """Close even on an interrupt, or the late reply would be taken for that of the next command."""
-        try:
-            yield
-        except BaseException as problem:
-            self.close()
-            if isinstance(problem, OSError | ValueError):
-                raise ConnectionLostError(f"lost the connection to {self.address}: {problem}") from problem
-            raise
+    def _fail(self, problem: BaseException) -> NoReturn:
+        """Close and raise, even on an interrupt. A late reply would be taken for that of the next command."""
+        self.close()
+        if isinstance(problem, OSError | ValueError):
+            raise ConnectionLostError(f"lost the connection to {self.address}: {problem}") from problem
+        raise problem
 
     def _read_frame(self, depth: int) -> Frame:
         line = self._input.readline(_MAX_LINE)
+        if common := _COMMON_REPLIES.get(line):
+            return common
         if not line:
             raise ConnectionError("the server closed it")
         kind, rest = chr(line[0]), line[1:-2]

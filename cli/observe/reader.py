@@ -28,7 +28,9 @@ from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
 
 SETTINGS_SECONDS = 10
-_SECTIONS = "clients memory persistence stats replication cpu commandstats errorstats keyspace reasons hotkeys"
+_SECTIONS = (
+    "clients memory persistence stats replication cpu commandstats errorstats keyspace reasons hotkeys"
+)
 _DIRECTIVES = (
     CLUSTER_MODE,
     "cluster-node-timeout",

@@ -3,7 +3,11 @@
 - modes.py: one command, a prompt, a scan or a bulk load. Start here.
 - options.py: the command line.
 - session.py: the connection, which logs in, reconnects and follows redirects.
-- shards.py: commands for all primaries of the local cluster.
+- endpoints.py: the addresses of nodes, as cluster clients learn them.
+- shards.py, monitor.py: commands for all primaries of a cluster.
+- notes.py: what a command has left out, for standard error.
+- pipe.py, pipe_progress.py: the bulk load.
+- router.py, command_keys.py, splitting.py: sending many commands to the primaries of their slots.
 - analysis.py: big keys and statistics.
 - formatting.py: replies as text.
 

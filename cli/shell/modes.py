@@ -17,6 +17,7 @@ from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.network.blocking import Frame
 from shoal.cli.shell.analysis import find_big_keys, watch_statistics
 from shoal.cli.shell.formatting import format_lines, format_raw
+from shoal.cli.shell.monitor import ClusterMonitor
 from shoal.cli.shell.session import Session
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
@@ -26,9 +27,6 @@ _REPORTS = {
     b"LATENCY GRAPH", b"MEMORY DOCTOR", b"MEMORY MALLOC-STATS",
 }  # fmt: skip
 """Commands whose reply is text with line breaks. RESP2 has no type for that."""
-_PIPE_BYTES = 1 << 16
-_PIPE_TIMEOUT = 30.0
-"""Truncated input can swallow the final ECHO, whose reply then never comes."""
 
 
 def run_shell(options: Namespace) -> int:
@@ -75,6 +73,9 @@ class Shell:
 
     def execute(self, command: Sequence[bytes]) -> None:
         name = command[0].upper()
+        if name == b"MONITOR" and len(command) == 1 and self._session.means_all_shards():
+            self._monitor_cluster()
+            return
         try:
             reply = self._session.run(command)
         except ConnectionLostError:
@@ -141,22 +142,17 @@ class Shell:
                 self._print(frame)
 
     def pipe(self) -> int:
-        """Send standard input, then count the replies up to the echo of a random mark."""
-        client, mark = self._session.connection(), os.urandom(20)
-        client.call("ECHO", mark)  # fail now if the user may not run it
-        while data := sys.stdin.buffer.read(_PIPE_BYTES):
-            client.send_bytes(data)
-        client.send_bytes(b"\r\n")
-        client.send(("ECHO", mark))
-        client.set_timeout(_PIPE_TIMEOUT)
-        replies = errors = 0
-        while (reply := client.receive()).data != mark:
-            replies += 1
-            if reply.is_error:
-                errors += 1
-                print_stderr(escape(reply.text))
+        """Load standard input, and return the exit status."""
+        from shoal.cli.shell.pipe import run_pipe  # only this mode needs the parser of commands
+
+        errors, replies = run_pipe(self._session)
         self._print(Frame("+", b"errors: %d, replies: %d" % (errors, replies)))
         return 1 if errors else 0
+
+    def _monitor_cluster(self) -> None:
+        with closing(ClusterMonitor(self._session)) as monitor:
+            for reply in monitor.replies():
+                self._print(reply.checked() if self._stops_on_error else reply)
 
     def _print(self, reply: Frame) -> None:
         data = format_raw(reply) if self._is_raw else "\n".join(format_lines(reply)).encode()

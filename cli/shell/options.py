@@ -14,7 +14,8 @@ _EXAMPLES = """examples:
   shoal cli -n 1 DBSIZE                  the application's database, after shoal up --plain
   shoal cli -p 6380 SET greeting hello
   shoal cli -u redis://:PASSWORD@HOST:6379/1 --scan --pattern 'user:*'
-Without an address, KEYS, SCAN, DBSIZE and FLUSHALL go to all primaries of the cluster of shoal up."""
+Without an address, it means the whole cluster of SHOAL_TARGET or shoal up: --pipe routes by slot, and
+KEYS, SCAN, DBSIZE, FLUSHALL and MONITOR go to all primaries."""
 _MISSING = {
     **dict.fromkeys(("--rdb", "--functions-rdb"), "shoal backup"),
     **dict.fromkeys(("--hotkeys", "--latency", "--latency-history", "--latency-dist"), "shoal top"),
@@ -54,11 +55,12 @@ def add_shell_command(
     add("-s", dest="socket", help="path of a Unix socket")
     add("-u", dest="seeds", action=SeedAction, metavar="URL", help="URLs or addresses, separated by commas")
     add("--no-auth-warning", action="store_true", help=argparse.SUPPRESS)
+    add("--as-redis-cli", action="store_true", help=argparse.SUPPRESS)  # for the image's redis-cli
     add("-n", dest="database", type=natural, help="number of the database")
     add("-t", dest="timeout", type=seconds, help="seconds to wait for a connection")
     add("-2", dest="resp3", action="store_false", default=False, help="use RESP2 (the default)")
     add("-3", dest="resp3", action="store_true", help="use RESP3")
-    add("-c", dest="follow", action="store_true", help="follow MOVED and ASK redirects")
+    add("-c", dest="follow", action="store_true", help="follow MOVED and ASK redirects, also in --pipe")
     add("-e", dest="fail_on_error", action="store_true", help="exit with status 1 after an error reply")
     add("-x", dest="read_last", action="store_true", help="read the last argument from standard input")
     add("-r", dest="repeat", type=int, default=1, help="how often to run the command; -1 means forever")
@@ -71,7 +73,7 @@ def add_shell_command(
     add("--pattern", default="*", help="which keys --scan, --bigkeys and --memkeys look at")
     add("--count", type=positive, default=1000, help="the COUNT of each SCAN")
     add("--eval", metavar="FILE", help="run a Lua script; the command is then KEY... , ARG...")
-    add("--pipe", action="store_true", help="send standard input as it is, and count the replies")
+    add("--pipe", action="store_true", help="send the commands on standard input, and count the replies")
     add("--cluster", metavar="COMMAND", help="run another command of shoal, such as create or check")
     add(*_MISSING, action=_Refuse, nargs=0, dest="missing", help=argparse.SUPPRESS)
     add("argv", nargs="*", metavar="COMMAND", help="the command; without one, read commands line by line")
@@ -114,6 +116,6 @@ def cluster_command(arguments: Sequence[str]) -> list[str]:
             kept.insert(0, next(words, "help"))
         elif word in ("-h", "-p"):
             next(words, None)
-        elif word not in ("-c", "--no-auth-warning"):
+        elif word not in ("-c", "--no-auth-warning", "--as-redis-cli"):
             kept.append(word)
     return kept

@@ -4,30 +4,34 @@ from __future__ import annotations
 
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 
 from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import ask_password, print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.membership import read_membership, seed_addresses
 from shoal.cli.local.ports import plain_port
 from shoal.cli.local.selection import to_connect
 from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.local.target import apply_target_seeds
-from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, parse_address
+from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, is_ip
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.shell.endpoints import parse_redirect
+from shoal.cli.shell.notes import Notes, is_miss, is_per_node
 from shoal.cli.shell.shards import (
     READS_ALL_KEYS,
     Shard,
     is_for_all_shards,
-    note_other_databases,
     open_shards,
     run_on_shards,
 )
 from shoal.cli.tls_choice import choose_tls
 
 _MAX_REDIRECTS = 16
+_NOTE_TIMEOUT = 2.0
 _ONLY_DATABASE_0 = b"ERR SELECT is not allowed in cluster mode"
 _DEFAULT_ADDRESS = Address(LOCAL_HOST, DEFAULT_PORT)
 
@@ -37,18 +41,27 @@ class Session:
 
     def __init__(self, options: Namespace) -> None:
         options.seeds = _given_addresses(options)
+        self.as_redis_cli: bool = options.as_redis_cli
+        """Whether to leave out what redis-cli lacks: notes, the progress bar and the routing of --pipe."""
+        self._names_node = bool(options.seeds)
         apply_target_seeds(options)
         server = None if options.seeds else to_connect()
         self._local = local = server.cluster if server else None
-        self._candidates = seed_addresses(local) if local else options.seeds or [_DEFAULT_ADDRESS]
-        self._cluster_seeds = self._candidates if local and not local.standalone else []
-        self._follows = options.follow or local is not None
+        if local is None and not options.seeds:
+            options.seeds = [_DEFAULT_ADDRESS]
+            self._names_node = True
+        self.seeds = seed_addresses(local) if local else options.seeds
+        self.notes = Notes(is_enabled=not self.as_redis_cli)
+        self._is_cluster = not local.standalone if local else None
+        """None until the server has told."""
+        self._follows: bool = options.follow or not self._names_node
         self._tls = choose_tls(options)
         self._timeout: float | None = options.timeout
         self._client: BlockingClient | None = None
         self._database: int = options.database or 0
         self._has_chosen_database = options.database is not None
-        self._uses_plain_port = False
+        self._has_explained_miss = False
+        self.uses_plain_port = False
         self._is_in_transaction = False
         self._greetings: dict[bytes, Command] = {}
         if password := ask_password("") if options.askpass else options.password:
@@ -69,65 +82,26 @@ class Session:
         """Return the current connection, or a new one to the first server that accepts it."""
         if self._client is not None and not self._client.is_closed:
             return self._client
-        for address in self._candidates[:-1]:
+        for address in self.seeds[:-1]:
             with suppress(ConnectionLostError):
                 return self._connect(address)
-        return self._connect(self._candidates[-1])
+        return self._connect(self.seeds[-1])
 
-    @contextmanager
-    def primaries(self) -> Iterator[list[BlockingClient]]:
-        """The connections that together reach all keys: to each local primary, or to the named server."""
-        if self._cluster_seeds:
-            with open_shards(self._cluster_seeds, self._open) as shards:
-                self._note_other_databases(shards)
-                yield [shard.client for shard in shards]
-        else:
-            yield [self.connection()]
+    def reconnected(self) -> BlockingClient:
+        """Like `connection`, but first drop an idle connection that the server has closed."""
+        if self.connection().has_input():
+            self.close()
+        return self.connection()
 
-    def run(self, command: Sequence[bytes]) -> Frame:
-        """Send a command and return the first reply. It is never sent again after a lost connection."""
-        if self._cluster_seeds and not self._is_in_transaction and is_for_all_shards(command):
-            try:
-                with open_shards(self._cluster_seeds, self._open) as shards:
-                    if command[0].upper() in READS_ALL_KEYS:
-                        self._note_other_databases(shards)
-                    return run_on_shards(shards, command)
-            except ReplyError as error:  # such as NOAUTH
-                return Frame("-", str(error).encode())
-        client = self.connection()
-        for _ in range(_MAX_REDIRECTS):
-            client.send(command)
-            reply = client.receive()
-            while reply.kind == ">" and not command[0].upper().endswith(b"SUBSCRIBE"):
-                reply = client.receive()  # skip the invalidations of CLIENT TRACKING
-            if command[0].upper() == b"SELECT" and self._turns_to_plain_port(reply, client.address):
-                client = self._connect(client.address)
-                continue
-            target = self._redirect_target(reply, client.address)
-            if target is None:
-                self._remember(command, reply)
-                return reply
-            client = self._connect(target)
-            if reply.data.startswith(b"ASK"):
-                client.call("ASKING")
-        raise CliError("the nodes keep redirecting to each other; see shoal check")
-
-    def close(self) -> None:
-        if self._client is not None:
-            self._client.close()
-
-    def _connect(self, address: Address | str) -> BlockingClient:
-        self.close()
-        self._is_in_transaction = False
-        self._client = self._open(address)
-        return self._client
-
-    def _open(self, address: Address | str, timeout: float | None = None) -> BlockingClient:
+    def open(self, address: Address | str, timeout: float | None = None) -> BlockingClient:
+        """Open another connection with the session's login, protocol and database. The caller closes it."""
+        if self._local and isinstance(address, Address):
+            address = _recorded_address(address, self._local)
         client = self._log_in(address, timeout)
         if self._local and _is_stranger(client, self._local):
             client.close()
             raise ConnectionLostError(f"node {address} is not running, and another server uses its port")
-        if self._uses_plain_port and (entry := self._plain_address(address)):
+        if self.uses_plain_port and (entry := self._plain_address(address)):
             client.close()
             client = self._log_in(entry, timeout)
         if self._database:
@@ -135,9 +109,118 @@ class Session:
             if (reply := client.receive()).is_error:
                 client.close()
                 if self._turns_to_plain_port(reply, address):
-                    return self._open(address, timeout)
+                    return self.open(address, timeout)
                 raise CliError(f"cannot select database {self._database}: {reply.text}")
         return client
+
+    def means_all_shards(self) -> bool:
+        """Whether the next command is for a whole cluster, because the user named no node."""
+        return not self._names_node and not self._is_in_transaction and self._sees_shards()
+
+    def follows_slots(self) -> bool:
+        """Whether this is a client of a cluster: with -c, or without an address."""
+        return self._follows and not self.as_redis_cli and self._sees_shards()
+
+    @contextmanager
+    def primaries(self) -> Iterator[list[BlockingClient]]:
+        """The connections that together reach all keys: to each primary, or to the named server."""
+        if self.means_all_shards():
+            with open_shards(self.seeds, self.open) as shards:
+                self._note_other_databases(shards)
+                yield [shard.client for shard in shards]
+        else:
+            self._say_one_node("This", self.connection().address)
+            yield [self.connection()]
+
+    def run(self, command: Sequence[bytes]) -> Frame:
+        """Send a command and return the first reply. It is never sent again after a lost connection."""
+        if is_for_all_shards(command) and self.means_all_shards():
+            return self._run_on_shards(command)
+        self.note_one_node(command, self.connection().address)
+        reply = self._run_on_node(command)
+        if reply.is_cross_slot and self.means_all_shards():
+            return self._run_split(command) or reply
+        if is_miss(reply):
+            self._explain_miss()
+        return reply
+
+    def note_one_node(self, command: Sequence[bytes], node: Address | str) -> None:
+        if is_per_node(command):
+            self._say_one_node(command[0].upper().decode(), node)
+
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()
+
+    def _run_on_shards(self, command: Sequence[bytes]) -> Frame:
+        try:
+            with open_shards(self.seeds, self.open) as shards:
+                if command[0].upper() in READS_ALL_KEYS:
+                    self._note_other_databases(shards)
+                return run_on_shards(shards, command)
+        except ReplyError as error:  # such as NOAUTH
+            return Frame("-", str(error).encode())
+
+    def _run_on_node(self, command: Sequence[bytes]) -> Frame:
+        name = command[0].upper()
+        client = self.connection()
+        for _ in range(_MAX_REDIRECTS):
+            client.send(command)
+            reply = client.receive() if name.endswith(b"SUBSCRIBE") else client.receive_reply()
+            if name == b"SELECT" and self._turns_to_plain_port(reply, client.address):
+                client = self._connect(client.address)
+                continue
+            redirect = parse_redirect(reply, client.address)
+            # A transaction is not redirected, because the command would run outside of it.
+            if redirect is None or not self._follows or self._is_in_transaction:
+                self._remember(command, reply)
+                return reply
+            client = self._connect(redirect.target)
+            if redirect.is_ask:
+                client.call("ASKING")
+        raise CliError("the nodes keep redirecting to each other; see shoal check")
+
+    def _run_split(self, command: Sequence[bytes]) -> Frame | None:
+        """Run a command slot by slot. Returns None if it cannot be split."""
+        # These load the compiled modules, which would slow down every health check.
+        from shoal.cli.shell.router import Router
+        from shoal.cli.shell.splitting import can_split, run_split
+
+        if not can_split(command):
+            return None
+        with closing(Router(self.seeds, self.open)) as router:
+            return run_split(router, command)
+
+    def _sees_shards(self) -> bool:
+        """Whether the server is in cluster mode. HELLO tells, and no ACL rule can forbid it."""
+        if self._is_cluster is None and not self._is_in_transaction:
+            client = self.connection()
+            client.send(("HELLO",))
+            words = [item.data for item in client.receive_reply().items]
+            if words:  # otherwise the user may still have to log in
+                self._is_cluster = (b"mode", b"cluster") in pairwise(words)
+        return bool(self._is_cluster) and not self.uses_plain_port
+
+    def _say_one_node(self, subject: str, node: Address | str) -> None:
+        if self.follows_slots():
+            self.notes.say(
+                f"{subject} goes only to the node {node}. shoal call sends a command to all nodes."
+            )
+
+    def _explain_miss(self) -> None:
+        """After the first miss in database 0 of a cluster with plain ports, name the other databases."""
+        if self._has_chosen_database or self._has_explained_miss or run_folder():
+            return  # in a run, the extra command would be recorded, and could use up a fault
+        self._has_explained_miss = True
+        if plain := self._plain_address(self.connection().address):
+            with suppress(CliError), closing(self._log_in(plain, _NOTE_TIMEOUT)) as client:
+                self.notes.other_databases([client])
+
+    def _connect(self, address: Address | str) -> BlockingClient:
+        self.close()
+        self._is_in_transaction = False
+        self._client = self.open(address)
+        return self._client
 
     def _log_in(self, address: Address | str, timeout: float | None) -> BlockingClient:
         client = BlockingClient(address, timeout=timeout, connect_timeout=self._timeout, tls=self._tls)
@@ -155,26 +238,14 @@ class Session:
     def _turns_to_plain_port(self, reply: Frame, node: Address | str) -> bool:
         """Once the local cluster refuses a database, use its plain ports. They also cover all shards."""
         is_refused = reply.is_error and reply.data == _ONLY_DATABASE_0 and not self._is_in_transaction
-        if not is_refused or self._uses_plain_port or self._plain_address(node) is None:
+        if not is_refused or self.uses_plain_port or self._plain_address(node) is None:
             return False
-        self._uses_plain_port, self._cluster_seeds = True, []
+        self.uses_plain_port = True
         return True
 
     def _note_other_databases(self, shards: Sequence[Shard]) -> None:
         if not self._has_chosen_database:
-            note_other_databases(shards)
-
-    def _redirect_target(self, reply: Frame, current: Address | str) -> Address | None:
-        """A transaction is not redirected, because the command would run outside of it."""
-        if not (self._follows and reply.is_error) or self._is_in_transaction:
-            return None
-        match reply.text.split():
-            case ["MOVED" | "ASK", _, endpoint]:
-                if endpoint.rfind(":") == 0:  # only a port, on the same host
-                    endpoint = (current.host if isinstance(current, Address) else LOCAL_HOST) + endpoint
-                with suppress(ValueError):
-                    return parse_address(endpoint)
-        return None
+            self.notes.other_databases(shard.client for shard in shards)
 
     def _remember(self, command: Sequence[bytes], reply: Frame) -> None:
         name = command[0].upper()
@@ -190,6 +261,16 @@ class Session:
             self._greetings[name] = command
         elif name == b"RESET":
             self._database, self._greetings = 0, {}
+
+
+def _recorded_address(address: Address, local: LocalCluster) -> Address:
+    """Replace the hostname that a local node announces. It may resolve only for other machines."""
+    if is_ip(address.host) or address.host == local.host or address.port not in local.ports:
+        return address
+    outsiders = read_membership(Path(local.directory), local).outsiders
+    if any(outsider.port == address.port for outsider in outsiders):
+        return address
+    return Address(local.host, address.port)
 
 
 def _is_stranger(client: BlockingClient, local: LocalCluster) -> bool:

@@ -1,4 +1,4 @@
-"""Commands for all primaries of the local cluster. A user who named no node means the whole cluster.
+"""Commands for all primaries of a cluster. A user who named no node means the whole cluster.
 
 The commands are listed here, and not taken from the tips of COMMAND. Those would also spread INFO, PING and
 CONFIG SET, and have no rule for SCAN and RANDOMKEY.
@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import random
 import zlib
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import NamedTuple
 
 from shoal.cli.console.terminal import print_stderr
-from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
-from shoal.cli.topology.info_fields import other_databases, parse_info
-from shoal.cli.topology.views import NodeEntry, node_address, parse_cluster_nodes
+from shoal.cli.shell.endpoints import read_primaries
+from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits
 
 Connect = Callable[[Address, float], BlockingClient]
@@ -29,7 +27,7 @@ READS_ALL_KEYS = (b"DBSIZE", b"KEYS")
 _ANSWER_SECONDS = 5.0
 _MARKS = 10_000
 _MAX_CURSOR_DIGITS = 40
-_ALL_NEEDED = "this command needs every shard. See shoal status, or name one node with -p"
+_ALL_NEEDED = "this command needs every shard. See shoal why, or name one node with -p"
 
 
 def _first(replies: Sequence[Frame]) -> Frame:
@@ -90,17 +88,6 @@ def run_on_shards(shards: Sequence[Shard], command: Sequence[bytes]) -> Frame:
     return Frame("-", error.data + where.encode())
 
 
-def note_other_databases(shards: Sequence[Shard]) -> None:
-    """Otherwise a cluster whose application uses database 1 looks empty, and FLUSHALL looks harmless."""
-    sizes = Counter[int]()
-    for shard in shards:
-        shard.client.send(("INFO", "keyspace"))
-        sizes.update(other_databases(parse_info(shard.client.receive().text)))
-    if sizes:
-        others = ", ".join(f"-n {number} has {count(keys, 'key')}" for number, keys in sorted(sizes.items()))
-        print_stderr(f"This is only database 0; {others}.")
-
-
 def _name(command: Sequence[bytes]) -> bytes:
     name = command[0].upper()
     return b" ".join(command[:2]).upper() if name in (b"SCRIPT", b"FUNCTION") else name
@@ -152,9 +139,8 @@ def open_shards(seeds: Sequence[Address], connect: Connect) -> Iterator[list[Sha
 def _find_primaries(seeds: Sequence[Address], connect: Connect) -> list[Address]:
     for seed in seeds:
         with suppress(ConnectionLostError), closing(connect(seed, _ANSWER_SECONDS)) as client:
-            owners = sorted((line for line in _view(client) if line.ranges), key=lambda line: line.ranges)
-            return [node_address(line, seed) for line in owners]
-    raise CliError("no node of the local cluster answers; see shoal status")
+            return read_primaries(client)
+    raise CliError("no node of the cluster answers; see shoal why")
 
 
 def _view(client: BlockingClient) -> list[NodeEntry]:

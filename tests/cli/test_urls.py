@@ -299,9 +299,12 @@ def test_the_shell_reaches_a_whole_database_and_says_when_it_leaves_one_out(up, 
     assert cli("-n", 1, "GET", "b") == cli("-n", 1, "DBSIZE") == (["2"], "")
     assert sorted(cli("-n", 1, "--scan")[0]) == ["a", "b"]
     assert cli("DBSIZE") == (["0"], "This is only database 0; -n 1 has 2 keys.\n")
+    assert cli("GET", "a") == ([], "This is only database 0; -n 1 has 2 keys.\n")
     assert cli("-n", 0, "DBSIZE") == (["0"], "")
     lines = b"SET a 0\nSELECT 1\nFLUSHDB\nDBSIZE\nSELECT 0\nDBSIZE\n"
     assert cli(input=lines) == (["OK", "OK", "OK", "0", "OK", "1"], "")
+    cli("--pipe", input=b"SET b 0\nSELECT 2\nSET a 2\nRENAME a b\nSELECT 0\nINCR b\n")
+    assert cli(input=b"GET b\nSELECT 2\nGET b\n") == (["1", "OK", "2"], "")
 
 
 def test_why_names_a_plain_port_that_is_down(up):
