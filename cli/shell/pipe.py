@@ -6,10 +6,11 @@ the primary of its slot. A command that has no single slot runs alone, after all
 
 from __future__ import annotations
 
+import gc
 import itertools
 import os
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
@@ -31,6 +32,7 @@ _NEED_ONE_CONNECTION = {
     b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE",
 }  # fmt: skip
 """These change what later commands do, or do not get exactly one reply. So does CLIENT REPLY."""
+_OBJECTS_PER_COLLECTION = 200_000
 
 _Batch = list[list[bytes]]
 
@@ -39,13 +41,24 @@ def run_pipe(session: Session) -> tuple[int, int]:
     """Return the number of errors and of all replies."""
     with closing(PipeProgress(has_bar=not session.as_redis_cli)) as progress:
         if session.follows_slots():
-            with closing(Router(session.seeds, session.open)) as router:
+            with closing(Router(session.seeds, session.open)) as router, _fewer_collections():
                 _ClusterLoad(session, router, progress).run(_parse(progress.read_input()))
         else:
             _stream(session.connection(), progress.read_input(), progress)
             if progress.has_redirects:
                 session.notes.say("Other nodes own some of the keys. With -c, --pipe sends each to its node.")
     return progress.errors, progress.replies
+
+
+@contextmanager
+def _fewer_collections() -> Iterator[None]:
+    """Keep the garbage collector from scanning each batch, which has no cycles."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _stream(client: BlockingClient, chunks: Iterable[bytes], progress: PipeProgress) -> None:
