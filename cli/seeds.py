@@ -39,18 +39,20 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
     """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down.
 
     A number alone may be a slot of the local cluster or of SHOAL_TARGET. Without these, it is a port.
-    Other subjects go to the default address if `shoal cli` would, as in a node's container.
     """
     address = obvious_address(subject)
     if target_seeds() or (address is None and target_folder()):
         return ()
-    default: Sequence[Address] = ()
     with suppress(CliError):
         if server := to_connect():
             return () if address is None or address in server.cluster.addresses else (address,)
-        default = (Address(LOCAL_HOST, DEFAULT_PORT),)
     address = address or obvious_address(f"localhost:{subject}")
-    return default if address is None else (address,)
+    return () if address is None else (address,)
+
+
+def default_seeds() -> Sequence[Address]:
+    """Return port 6379 if no local server can be meant, as in a container. Only for commands that read."""
+    return () if to_connect() else (Address(LOCAL_HOST, DEFAULT_PORT),)
 
 
 def local_owner(plain: Address) -> LocalServer | None:

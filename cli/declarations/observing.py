@@ -126,7 +126,7 @@ class Why(Command):
 
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.target import apply_target_seeds
-        from shoal.cli.seeds import local_owner, seeds_behind, seeds_for_subject
+        from shoal.cli.seeds import default_seeds, local_owner, seeds_behind, seeds_for_subject
 
         if not options.seeds and options.kind is None and "://" in options.subject:
             with suppress(ValueError):  # a key such as https://example.org
@@ -139,6 +139,7 @@ class Why(Command):
             else:
                 options.seeds = seeds_for_subject(options.subject)
         apply_target_seeds(options)
+        options.seeds = options.seeds or default_seeds()
         if len(options.seeds) == 1 and (owner := local_owner(plain := options.seeds[0])):
             options.plain_port, options.seeds = plain.port, seeds_behind(plain, owner)
             options.local_dir = owner.directory  # for its certificates

@@ -21,7 +21,7 @@ from shoal.cli.local.state import LocalCluster, require_state, save_state
 from shoal.cli.local.target import apply_target_seeds
 from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
-from shoal.cli.seeds import seeds_for_subject
+from shoal.cli.seeds import default_seeds, seeds_for_subject
 from shoal.cli.shell.session import Session
 from shoal.support.processes import ProcessIdentity, identify, start_of
 from tests.cli.conftest import eventually, shoal
@@ -325,11 +325,11 @@ def test_no_other_server_stands_in_for_the_target(machine, monkeypatch, target, 
 
 
 def test_port_6379_does_not_stand_in_for_a_missing_target(machine, monkeypatch):
-    assert seeds_for_subject("cluster") == (Address(HOST, 6379),)
+    assert default_seeds() == (Address(HOST, 6379),)
     monkeypatch.setenv("SHOAL_TARGET", str(machine.home / "missing"))
     assert seeds_for_subject("cluster") == seeds_for_subject("6379") == ()
     with pytest.raises(CliError, match="holds no server"):
-        to_connect()
+        default_seeds()
 
 
 def test_a_port_of_the_target_does_not_name_the_server_that_took_it(machine, monkeypatch):
