@@ -56,7 +56,7 @@ REFUSED = (
     "down 6379 --delete",
     "scale 7000 --primaries 2",
 )
-NEEDS_ITS_TARGET = ("create", "check-aof")
+NEEDS_ITS_TARGET = ("create", "check-aof", "failover")
 CHANGES_NO_SERVER = (
     *("ls", "status", "logs", "check", "info", "why", "dashboard", "top", "events", "check-rdb"),
     *("completion", "help", "version"),
