@@ -1,14 +1,12 @@
 """Keep the compaction rules of time series through `shoal import` and `shoal restore`.
 
 Redis leaves them out of a DUMP payload. A rule whose keys land on two shards stops.
-So the rules are read before the keys move, and the missing ones are created afterward.
+So the missing rules are created after the keys are copied.
 """
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
@@ -55,16 +53,12 @@ async def read_rules(link: Client) -> list[Rule]:
             return rules
 
 
-@contextmanager
-def printed_if_interrupted(rules: Iterable[Rule], printer: Printer) -> Iterator[None]:
-    """The source forgets a rule when one of its keys has moved, so a second run would not find it."""
-    try:
-        yield
-    except BaseException:
-        for rule in rules:
-            words = [text_of(word) if isinstance(word, bytes) else str(word) for word in rule.command()]
-            printer.warning(f"After the import is complete, send: {shlex.join(words)}")
-        raise
+def linked_keys(rules: Iterable[Rule]) -> list[list[bytes]]:
+    """Group each series with those that its rules feed."""
+    groups: dict[bytes, list[bytes]] = {}
+    for rule in dict.fromkeys(rules):
+        groups.setdefault(rule.source, [rule.source]).append(rule.destination)
+    return list(groups.values())
 
 
 class RuleCopier:

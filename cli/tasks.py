@@ -100,6 +100,33 @@ async def wind_down_on_interrupt(
         raise failures[0]
 
 
+async def with_grace_period(seconds: float, work: Callable[[], Awaitable[Result]]) -> Result:
+    """Run `work`. After Ctrl-C or a cancellation, give it `seconds` to finish."""
+    scope = trio.CancelScope(shield=True)
+    results: list[Result] = []
+    failures: list[Exception] = []
+    is_done = trio.Event()
+
+    @trio.lowlevel.enable_ki_protection
+    async def run() -> None:
+        with scope:
+            try:
+                results.append(await work())
+            except Exception as failure:
+                failures.append(failure)
+        is_done.set()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        try:
+            await is_done.wait()
+        finally:
+            scope.deadline = trio.current_time() + seconds
+    if failures:
+        raise failures[0]
+    return results[0]
+
+
 async def until(condition: Callable[[], bool]) -> None:
     """Poll an external condition that cannot wake a task, such as the exit of a process."""
     while True:

@@ -2,21 +2,31 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from contextlib import ExitStack
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+from tempfile import TemporaryFile
 
-from shoal.cli.compaction_rules import RuleCopier, printed_if_interrupted, read_rules
+from shoal.cli.compaction_rules import RuleCopier, linked_keys, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
+from shoal.cli.local.state import default_root
 from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
-from shoal.cli.migration.importer import Importer
+from shoal.cli.migration.importer import TARGET_IS_FULL, Importer, Transfer
+from shoal.cli.migration.journal import open_journal
+from shoal.cli.migration.key_copier import KeyCopier
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.room import Room
+from shoal.cli.migration.source_keys import Source
+from shoal.cli.migration.target import Target
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
@@ -28,17 +38,18 @@ from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cli.topology.usual_ports import has_process
 
 _KEYS_NAMED = 10
-_FULL = "the target is full."
-_UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
-_NO_SCRIPTS = "a move into a cache needs EVAL, DUMP, PTTL and DEL there: "
+_PROBE_TTL_MS = 60_000
+_RESUME = "The keys that have not arrived are still on the source. Run this again to resume."
 
 
-class Transfer(NamedTuple):
-    """A database to import, with its number on each side."""
+@dataclass(slots=True)
+class Outcome:
+    """What became of the keys."""
 
-    source: int
-    target: int
-    keys: int
+    tally: Tally
+    conflicts: list[bytes]
+    why_kept: str
+    """Why the source keeps keys that were to be moved, and have not changed."""
 
 
 async def run_import(
@@ -77,25 +88,22 @@ async def run_import(
             if each.source in indexed:
                 await _select(cluster, link, each)
                 await indexes.copy_from_server(link, source_credentials, each.target)
-        with open_arrivals(cluster) as arrivals:
-            importer = Importer(cluster, link, arrivals, options, copy=copy)
-            linked = await _send(cluster, link, importer, rules, transfers, printer, copy=copy)
-            tally, why_kept = await _finish(importer, arrivals, linked)
+        source_id = info.get("run_id", str(source))
+        outcome = await _import_keys(cluster, link, source_id, transfers, rules, printer, options, copy=copy)
         sizes = keys_by_database(await _read_info(link))
     left = sum(sizes.pop(each.source, 0) for each in transfers)
-    _report_conflicts(importer.conflicts, kind, printer)
+    tally = outcome.tally
+    _report_conflicts(outcome.conflicts, kind, printer)
     rules.report(printer)
     tally.report(printer)
-    written = 0 if copy or why_kept else max(left - len(importer.conflicts), 0)
-    if why_kept:
-        printer.warning(f"{source} keeps {count(left, 'key')}, because {why_kept}")
-    if written and importer.deletes_later:
+    written = 0 if copy or outcome.why_kept else max(left - len(outcome.conflicts), 0)
+    if outcome.why_kept:
+        printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
+    if written:
         printer.warning(
             f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
-            "value or none. Run this again with --replace to import them."
+            "value or none. Run this again to import the rest."
         )
-    elif written:
-        printer.warning(f"{source} got {count(written, 'key')} meanwhile; run this again to import the rest.")
     skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
     result = f"Imported {count(tally.held, 'key')}{indexes.report()}."
     if skipped:
@@ -106,7 +114,7 @@ async def run_import(
         if sizes:
             printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
         print_result(printer, result)
-    conflicts = [text_of(key) for key in importer.conflicts]
+    conflicts = [text_of(key) for key in outcome.conflicts]
     fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **tally.fields()}
     printer.document({"imported_keys": tally.held, "conflicts": conflicts, **fields})
     return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing or not has_functions else 0
@@ -135,7 +143,7 @@ async def _read_info(link: Client) -> dict[str, str]:
 def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: Printer) -> None:
     if isinstance(cluster, StandaloneGroup):
         if "run_id" in source_info and source_info["run_id"] == cluster.node.info.get("run_id"):
-            raise CliError(f"{cluster.seed} is the source itself; name another server as the target")
+            raise _same_server_error(cluster)
         if primary := cluster.node.primary:
             raise CliError(f"{cluster.seed} is a replica; import into its primary, {primary}")
     else:
@@ -170,49 +178,134 @@ async def _select(cluster: Cluster, link: Client, transfer: Transfer) -> None:
     await cluster.select(transfer.target)
 
 
-async def _send(
+async def _import_keys(
     cluster: Cluster,
     link: Client,
-    importer: Importer,
-    copier: RuleCopier,
+    source_id: str,
     transfers: Sequence[Transfer],
+    rules: RuleCopier,
     printer: Printer,
+    options: MigrateOptions,
     *,
     copy: bool,
-) -> set[tuple[int, bytes]]:
-    """Send all databases. Returns the keys that compaction rules link, each with its database."""
-    linked: set[tuple[int, bytes]] = set()
-    await importer.begin()
-    for each in transfers:
-        into = f" into DB {each.target}" if each.target != each.source else ""
-        printer.line(f"*** Importing {each.keys} keys from DB {each.source}{into}")
-    with progress_for(printer, "Copying" if copy else "Moving") as progress:
-        progress.begin(0, sum(each.keys for each in transfers))
+) -> Outcome:
+    """Copy or move the keys of all databases, each with its own journal."""
+    timeout = CALL_TIMEOUT + options.timeout_ms / 1000
+    source = Source(link, timeout, options.batch_keys)
+    target = Target(cluster, timeout)
+    if options.replace or not copy:
+        await _refuse_shared_keyspace(link, target, transfers[0])
+    folder = _journal_folder(printer)
+    with open_arrivals(target) as arrivals, ExitStack() as journals:
+        importers = []
         for each in transfers:
-            await _select(cluster, link, each)
-            rules = await read_rules(link)
-            linked.update((each.target, key) for rule in rules for key in (rule.source, rule.destination))
-            with printed_if_interrupted(() if copy else rules, printer):
-                await copier.copy(rules, await importer.send(each.source, each.target, progress))
-    return linked
+            import_id = f"{source_id}/{each.source}/{each.target}"
+            path = _journal_path(folder, import_id, cluster) if folder else None
+            journal = journals.enter_context(open_journal(path))
+            copier = KeyCopier(
+                source, target, journal, printer, import_id=import_id, replace=options.replace, moves=not copy
+            )
+            importers.append(Importer(each, source, target, journal, copier, arrivals))
+            into = f" into DB {each.target}" if each.target != each.source else ""
+            printer.line(f"*** Importing {each.keys} keys from DB {each.source}{into}")
+            if not journal.is_empty:
+                printer.line(f"Resuming the import that {path} records.")
+        try:
+            await arrivals.begin()
+            await _copy(importers, link, rules, printer, copy=copy)
+            return await _finish(importers, arrivals, printer, copy=copy)
+        except CliError as problem:
+            raise CliError(str(problem), [*problem.details, _RESUME]) from problem
+
+
+async def _refuse_shared_keyspace(link: Client, target: Target, transfer: Transfer) -> None:
+    """Write a key to the target, and raise if it shows on the source. A proxy can hide a server's run ID."""
+    await link.select(transfer.source)
+    await target.select(transfer.target)
+    probe = b"shoal-import:" + secrets.token_hex(8).encode()
+    results = await target.call({probe: [("SET", probe, "", "PX", _PROBE_TTL_MS)]})
+    (ttl,) = await link.call_many([("PTTL", probe)])
+    await target.call({probe: [("DEL", probe)]})
+    if results[probe] == [b"OK"] and isinstance(ttl, int):
+        if ttl >= 0:
+            raise _same_server_error(target.cluster)
+    elif isinstance(target.cluster, StandaloneGroup):
+        infos = (target.cluster.node.info, await _read_info(link))
+        if not all("run_id" in info for info in infos):
+            raise CliError(
+                f"cannot tell whether {target.cluster.seed} is the source itself; allow SET there and PTTL "
+                "on the source for shoal-import:*, or use --copy without --replace"
+            )
+
+
+def _same_server_error(cluster: Cluster) -> CliError:
+    return CliError(f"{cluster.seed} is the source itself; name another server as the target")
+
+
+def _journal_folder(printer: Printer) -> Path | None:
+    """Create the folder of the journals. Returns None if it cannot be written, as in some containers."""
+    try:
+        folder = default_root().with_name("shoal-imports")
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        TemporaryFile(dir=folder).close()
+    except (CliError, OSError):
+        printer.warning(
+            "Cannot keep a journal, so a second run would report changed keys as conflicts. "
+            "Set XDG_STATE_HOME to a writable folder."
+        )
+        return None
+    return folder
+
+
+def _journal_path(folder: Path, import_id: str, cluster: Cluster) -> Path:
+    """Name a journal after one node of the target, so that it is found through any address."""
+    if isinstance(cluster, StandaloneGroup):
+        node_ids = [cluster.node.info.get("run_id", str(cluster.seed))]
+    else:
+        node_ids = sorted(line.id for line in cluster.view.nodes[0].view)
+    names = [sha256(f"{import_id}/{node_id}".encode()).hexdigest()[:16] for node_id in node_ids]
+    paths = [folder / f"{name}.sqlite" for name in names]
+    return next(filter(Path.exists, paths), paths[0])
+
+
+async def _copy(
+    importers: Sequence[Importer], link: Client, copier: RuleCopier, printer: Printer, *, copy: bool
+) -> None:
+    """Copy the keys and the compaction rules of all databases."""
+    with progress_for(printer, "Copying" if copy else "Moving") as progress:
+        progress.begin(0, sum(importer.transfer.keys for importer in importers))
+        for importer in importers:
+            await importer.send(progress)
+    for importer in importers:
+        await importer.confirm(with_replicas=not copy)
+        importer.list_arrivals()
+        rules = await read_rules(link)
+        await copier.copy(rules, importer.conflicts)
+        importer.linked = linked_keys(rules)
 
 
 async def _finish(
-    importer: Importer, arrivals: Arrivals, linked: set[tuple[int, bytes]]
-) -> tuple[Tally, str]:
-    """Count what arrived. The text says why the source keeps keys that were to be moved."""
+    importers: Sequence[Importer], arrivals: Arrivals, printer: Printer, *, copy: bool
+) -> Outcome:
+    """Count what has arrived, and delete it from the source unless `copy` is set."""
     tally = await arrivals.count()
-    if not importer.deletes_later:
-        return tally, ""
-    if tally.missing or tally.evicted:
-        return tally, _FULL
-    if importer.script_refusal:
-        return tally, _NO_SCRIPTS + importer.script_refusal
-    try:
-        why_kept = "" if await importer.delete_copied(linked) else _FULL
-    except ReplyError as error:
-        why_kept = _NO_SCRIPTS + str(error)
-    return await arrivals.count(), why_kept or (_UNCONFIRMED if importer.unconfirmed else "")
+    why_kept = ""
+    if copy:
+        for importer in importers:
+            importer.journal.clear()
+    elif tally.missing or tally.evicted:
+        why_kept = TARGET_IS_FULL
+    else:
+        printer.line("*** Deleting the copied keys from the source")
+        with progress_for(printer, "Deleting") as progress:
+            progress.begin(0, tally.held)
+            for importer in importers:
+                await importer.delete_copied(progress)
+                why_kept = why_kept or importer.why_kept
+        if await arrivals.is_evicting():
+            tally = await arrivals.count()
+    conflicts = [key for importer in importers for key in sorted(importer.conflicts)]
+    return Outcome(tally, conflicts, why_kept)
 
 
 def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> None:

@@ -21,14 +21,15 @@ from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
 from shoal.cli.function_libraries import load_library
-from shoal.cli.migration.arrivals import Arrivals, Batch, Sent, Tally, open_arrivals, print_result
+from shoal.cli.migration.arrivals import Arrivals, Sent, Tally, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.room import Room
 from shoal.cli.migration.source_keys import by_owner
+from shoal.cli.migration.target import Target
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
-from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries
 from shoal.cli.snapshot_server import loaded, read_formats
@@ -83,8 +84,9 @@ async def run_restore(
                 printer.step(f"Measuring {part.snapshot.path.name}")
                 await _measure(part, used[part.snapshot.path], room)
         room.require(printer, force=force)
-        with open_arrivals(cluster) as arrivals:
-            restorer = Restorer(cluster, arrivals, printer, options, dry_run=dry_run)
+        target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
+        with open_arrivals(target) as arrivals:
+            restorer = Restorer(target, arrivals, printer, options, dry_run=dry_run)
             await arrivals.begin()
             try:
                 for part in parts:
@@ -253,7 +255,7 @@ class Restorer:
 
     def __init__(
         self,
-        cluster: Cluster,
+        target: Target,
         arrivals: Arrivals,
         printer: Printer,
         options: MigrateOptions,
@@ -262,15 +264,16 @@ class Restorer:
     ) -> None:
         self._arrivals = arrivals
         self._dry_run = dry_run
-        self._cluster = cluster
+        self._target = target
+        self._cluster = target.cluster
         self._options = options
         self._replace = ("REPLACE",) if options.replace else ()
         self._formats: dict[str, Command] = {}
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
-        self.rules = RuleCopier(cluster)
-        self.indexes = IndexCopier(cluster, printer, replace=options.replace, dry_run=dry_run)
+        self.rules = RuleCopier(target.cluster)
+        self.indexes = IndexCopier(target.cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(self, part: Part, databases: Mapping[int, int], choice: Choice | None) -> None:
         password = secrets.token_hex()  # other users of this machine must not read the backup
@@ -289,7 +292,7 @@ class Restorer:
                         continue
                     source.call("SELECT", index)
                     await link.select(index)
-                    await self._cluster.select(into)
+                    await self._target.select(into)
                     await self._copy_keys(source, link, into, _slots_in(index, slots))
                     if not self._dry_run:
                         await self._copy_split_rules(link)
@@ -320,7 +323,7 @@ class Restorer:
                 source.call("CONFIG", "SET", *self._formats[owner])
                 sent = await self._send(link, target, self._dump(source, names))
                 self.restored += len(sent)
-                self._arrivals.add(Batch(database, owner, sent))
+                self._arrivals.add(database, sent)
 
     def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[Sent, bytes]:
         """Return the payload of each key."""

@@ -12,6 +12,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work
 from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
+from shoal.cli.errors import CliError
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -32,7 +33,8 @@ class Import(Command):
         "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
         "Function libraries and search indexes are copied.\n"
         "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
-        "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys."
+        "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys.\n"
+        "The keys travel through this tool. To resume an interrupted import, run it again."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -48,6 +50,11 @@ class Import(Command):
         add_option(parser, "from-user", help="user name for the source server")
         add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
         add_option(parser, "from-askpass", action="store_true", help="ask for that password on the terminal")
+        parser.add_argument(
+            "--from-no-tls",
+            action="store_true",
+            help="reach the source without TLS, though the target has it",
+        )
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
         _add_force(parser)
         add_transfer_options(parser)
@@ -59,6 +66,8 @@ class Import(Command):
 
         url = getattr(options, "from")
         (source,) = url.addresses
+        if options.from_no_tls and url.tls:
+            raise CliError("the URL in --from asks for TLS; leave out --from-no-tls")
         tls = credentials.tls or (TlsOptions() if url.tls else None)
         if files := url.tls_files:
             tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
@@ -67,7 +76,7 @@ class Import(Command):
             options.from_user or url.user,
             password or url.password,
             options="--from-pass (and --from-user)",
-            tls=tls,
+            tls=None if options.from_no_tls else tls,
         )
         return partial(
             run_import,

@@ -5,7 +5,9 @@
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
 - value_comparison.py, module_payloads.py: keys that exist on both nodes.
-- importer.py, source_keys.py: `shoal import`, from a standalone server.
+- importer.py: the steps of `shoal import`. key_copier.py decides about each key, and key_writer.py writes it.
+- source_keys.py, source_deletion.py, target.py, large_values.py: the two ends of an import.
+- journal.py, fingerprints.py: what an import has copied.
 - capacity.py, room.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
 - other_tools.py: concurrent moves by other tools.
 - progress.py: the progress display.

@@ -18,14 +18,13 @@ from typing import IO, NamedTuple
 
 import trio
 
-from shoal.cli.console.output import Json, Printer, text_of
+from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.capacity import read_memory
+from shoal.cli.migration.target import Target, read_info
 from shoal.cli.network.client import Client
-from shoal.cli.tasks import POLL_SECONDS, for_each
-from shoal.cli.topology.discovery import Cluster
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.tasks import POLL_SECONDS
 
 _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""
@@ -38,13 +37,6 @@ class Sent(NamedTuple):
     key: bytes
     expiry_ms: int
     """The Unix time, or 0."""
-    fingerprint: bytes = b""
-
-
-class Batch(NamedTuple):
-    database: int
-    owner: str
-    keys: Sequence[Sent]
 
 
 @dataclass(slots=True)
@@ -77,45 +69,39 @@ class Tally:
 class Arrivals:
     """The keys that were sent. Call `begin` before the first."""
 
-    def __init__(self, cluster: Cluster, file: IO[bytes]) -> None:
-        self._cluster, self._file = cluster, file
+    def __init__(self, target: Target, file: IO[bytes]) -> None:
+        self._target = target
+        self._file = file
         self._batches = 0
         self._evicted_before: dict[str, int | None] = {}
         self._receivers: set[str] = set()
+        """The primaries that own any of the keys. What the others evict does not matter."""
 
     async def begin(self) -> None:
-        for node in self._cluster.view.primaries:
-            self._evicted_before[node.id] = await _evicted_keys(self._cluster.connection(node.id))
+        cluster = self._target.cluster
+        for node in cluster.view.nodes:  # a replica may become a primary
+            self._evicted_before[node.id] = await _evicted_keys(cluster.connection(node.id))
 
-    def add(self, batch: Batch) -> None:
-        marshal.dump((batch.database, batch.owner, list(map(tuple, batch.keys))), self._file)
+    def add(self, database: int, keys: Sequence[Sent]) -> None:
+        """Add keys of the selected database. None may be added after `count`."""
+        marshal.dump((database, list(map(tuple, keys))), self._file)
         self._batches += 1
-        self._receivers.add(batch.owner)
+        self._receivers.update(self._target.owner_of(sent.key) for sent in keys)
 
-    def batches(self) -> Iterator[Batch]:
-        """Read them back. None may be added afterward."""
-        self._file.seek(0)
-        for _ in range(self._batches):
-            database, owner, keys = marshal.load(self._file)
-            yield Batch(database, owner, [Sent(*key) for key in keys])
+    async def look_up(self, keys: Sequence[bytes]) -> dict[bytes, bool | None]:
+        """Whether each key exists in the selected database. None means that the node refuses to say."""
+        results = await self._target.call({key: [(b"EXISTS", key)] for key in keys})
+        self._receivers.update(map(self._target.owner_of, keys))
+        return {key: bool(reply) if isinstance(reply, int) else None for key, (reply,) in results.items()}
 
-    async def look_up(self, batch: Batch) -> list[bool | None]:
-        """Whether each key exists. None means that the node does not say, as after a redirect."""
-        await self._cluster.select(batch.database)
-        commands = [("EXISTS", sent.key) for sent in batch.keys]
-        replies = await self._cluster.key_connection(batch.owner).call_many(commands)
-        return [bool(reply) if isinstance(reply, int) else None for reply in replies]
-
-    async def evictions(self, owner: str) -> int | None:
-        """How many keys a primary has evicted since `begin`, or None if it refuses INFO."""
-        before, now = self._evicted_before[owner], await _evicted_keys(self._cluster.connection(owner))
-        if before is None or now is None:
-            return None
-        return now - before if now >= before else now  # its statistics were reset
+    async def is_evicting(self) -> bool:
+        """Whether a primary that got keys has evicted any since `begin`, or is about to."""
+        must_evict = await self._target.on_primaries(_must_evict)
+        return any(map(must_evict.get, self._receivers)) or any((await self._all_evictions()).values())
 
     async def count(self) -> Tally:
         """Count when the primaries have made room, and again if they have evicted keys meanwhile."""
-        await for_each([self._cluster.connection(owner) for owner in self._receivers], _wait_for_room)
+        await self._target.on_primaries(_wait_for_room)
         evictions = await self._all_evictions()
         for _ in range(_COUNTS):
             found = await self._look_up_all()
@@ -124,33 +110,46 @@ class Arrivals:
                 break
         tally = Tally(evicted=sum(filter(None, evictions.values())))
         for (owner, exists), keys in found.items():
-            if exists or (exists is None and not evictions[owner]):
+            if exists or (exists is None and not evictions.get(owner)):
                 tally.held += keys
-            elif evictions[owner] == 0:
+            elif evictions.get(owner) == 0:
                 tally.deleted += keys
             else:
                 tally.missing += keys
         return tally
 
     async def _all_evictions(self) -> dict[str, int | None]:
-        owners = sorted(self._receivers)
-        return dict(zip(owners, await for_each(owners, self.evictions), strict=True))
+        """How many keys each receiver has evicted since `begin`, or None if it refuses INFO."""
+        totals = await self._target.on_primaries(_evicted_keys)
+        evictions: dict[str, int | None] = {}
+        for owner in self._receivers & totals.keys():
+            before = self._evicted_before.get(owner) or 0
+            total = totals[owner]
+            # A lower total means that the statistics were reset.
+            evictions[owner] = total if total is None or total < before else total - before
+        return evictions
 
     async def _look_up_all(self) -> Counter[tuple[str, bool | None]]:
         found = Counter[tuple[str, bool | None]]()
-        for batch in self.batches():
-            answers = await self.look_up(batch)
+        selected = None
+        self._file.seek(0)
+        for _ in range(self._batches):
+            database, keys = marshal.load(self._file)
+            if database != selected:
+                await self._target.select(database)
+                selected = database
+            exists = await self.look_up([key for key, _ in keys])
             expired_ms = time.time() * 1000 + _CLOCK_SLACK_MS
-            for sent, exists in zip(batch.keys, answers, strict=True):
-                if exists or not 0 < sent.expiry_ms <= expired_ms:
-                    found[batch.owner, exists] += 1
+            for key, expiry_ms in keys:
+                if exists[key] or not 0 < expiry_ms <= expired_ms:
+                    found[self._target.owner_of(key), exists[key]] += 1
         return found
 
 
 @contextmanager
-def open_arrivals(cluster: Cluster) -> Iterator[Arrivals]:
+def open_arrivals(target: Target) -> Iterator[Arrivals]:
     with TemporaryFile(prefix="shoal-") as file:
-        yield Arrivals(cluster, file)
+        yield Arrivals(target, file)
 
 
 def print_result(printer: Printer, text: str) -> None:
@@ -171,7 +170,14 @@ async def _wait_for_room(node: Client) -> None:
             await trio.sleep(POLL_SECONDS)
 
 
+async def _must_evict(node: Client) -> bool:
+    try:
+        memory = await read_memory(node)
+    except ReplyError:  # it refuses INFO
+        return False
+    return memory.evicts and memory.used > memory.limit
+
+
 async def _evicted_keys(node: Client) -> int | None:
-    (reply,) = await node.call_many([("INFO", "stats")])
-    text = parse_info(text_of(reply)).get("evicted_keys", "") if isinstance(reply, bytes) else ""
+    text = (await read_info(node, "stats")).get("evicted_keys", "")
     return int(text) if text.isdecimal() else None

@@ -61,7 +61,12 @@ async def set_aside(
 
 def _new_name(key: bytes) -> bytes:
     """The hash tag comes first, so braces in the key do not count. The random part keeps it unique."""
-    return f"{PREFIX}{{{_tags()[key_slot(key)]}}}:{secrets.token_hex(6)}:".encode() + key
+    return f"{PREFIX}{hash_tag(key)}:{secrets.token_hex(6)}:".encode() + key
+
+
+def hash_tag(key: bytes) -> str:
+    """Return a hash tag, with its braces, that puts a name in the slot of `key`."""
+    return f"{{{_tags()[key_slot(key)]}}}"
 
 
 @cache

@@ -1,248 +1,158 @@
-"""Send the keys of a standalone server to their owners, without destroying one that the target drops.
+"""Import one database: copy all keys, make sure that the target keeps them, and only then delete them.
 
-How it arises: MIGRATE deletes a key as soon as the target has accepted it. A target that evicts accepts every
-key, and makes room by dropping earlier ones.
-The rule: only if no primary may evict does MIGRATE move the keys. Otherwise it copies them, and they are
-deleted from the source at the end, provided that the target holds them all and has evicted nothing.
+The keys travel through the tool, so the two servers need not reach each other.
 
-A target without a limit cannot evict yet, but its operator may set one at any time. So its policy alone
-decides, unless the source cannot delete the copied keys.
+A confirmed write can still vanish: a cache accepts every key and evicts it later, and a failover loses the
+last writes. So the source keeps everything until the target and its replicas have everything.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Collection, Sequence
-from contextlib import suppress
-from itertools import compress
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
 
-import trio
-
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.arrivals import Arrivals, Batch, Sent
-from shoal.cli.migration.batches import BatchSize
-from shoal.cli.migration.capacity import Memory, read_memory
-from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
+from shoal.cli.migration.arrivals import Arrivals, Sent
+from shoal.cli.migration.journal import Entry, Journal
+from shoal.cli.migration.key_copier import GRACE_SECONDS, KeyCopier
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.source_keys import (
-    Scan,
-    by_owner,
-    can_delete,
-    delete_equal,
-    delete_unchanged,
-    take_fingerprints,
-)
-from shoal.cli.migration.value_comparison import find_differing
-from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import CALL_TIMEOUT, Client
-from shoal.cli.network.replies import Reply
-from shoal.cli.topology.discovery import Cluster
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.migration.source_deletion import compare_with_source, delete_unchanged
+from shoal.cli.migration.source_keys import Scan, Source
+from shoal.cli.migration.target import Target
+from shoal.cli.tasks import with_grace_period
 
-_UNKNOWN = Memory(1, 1, "unknown")
-"""A node that refuses INFO may be a cache."""
+TARGET_IS_FULL = "the target is full."
+_UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
+_CANNOT_DELETE = "a move needs DEL there, and either EVAL or WATCH and MULTI: "
+_CONFIRMATION_ROUNDS = 10
+_DELETION_ROUNDS = 3
+
+
+class Transfer(NamedTuple):
+    """A database to import, with its number on each side."""
+
+    source: int
+    target: int
+    keys: int
 
 
 class Importer:
-    """Call `begin`, `send` for each database, and `delete_copied` if `deletes_later`.
-
-    `conflicts` lists the keys with another value on the target. A database is named by its number there.
-    """
+    """Call `send`, `confirm` and `list_arrivals`, and then `delete_copied` for a move."""
 
     def __init__(
-        self, cluster: Cluster, source: Client, arrivals: Arrivals, options: MigrateOptions, *, copy: bool
+        self,
+        transfer: Transfer,
+        source: Source,
+        target: Target,
+        journal: Journal,
+        copier: KeyCopier,
+        arrivals: Arrivals,
     ) -> None:
-        self._cluster, self._source, self._arrivals = cluster, source, arrivals
-        self._options = options
-        self._timeout = CALL_TIMEOUT + options.timeout_ms / 1000
-        self._copy = copy
-        self._batch = BatchSize(options.batch_keys)
-        self._reached: dict[Address, str] = {}
-        """The addresses that the source has reached, each with the id of its primary."""
-        self._database = 0
-        self._origins: dict[int, int] = {}
-        """The number of each database on the source."""
-        self.conflicts: list[bytes] = []
-        self.deletes_later = False
-        self.script_refusal = ""
-        """Why the source cannot delete the copied keys."""
-        self.unconfirmed = 0
-        """How many keys stay on the source because the target does not say whether it holds them."""
+        self.transfer = transfer
+        self.journal = journal
+        self._source = source
+        self._target = target
+        self._copier = copier
+        self._arrivals = arrivals
+        self.conflicts = copier.conflicts
+        self.linked: list[list[bytes]] = []
+        """Groups of time series that compaction rules link. Deleting one key changes the others."""
+        self.why_kept = ""
+        """Why the source keeps keys that were to be moved, and have not changed."""
 
-    async def begin(self) -> None:
-        await self._arrivals.begin()
-        if not self._copy:
-            memories = [await self._memory(node.id) for node in self._cluster.view.primaries]
-            has_policy = any(memory.policy != "noeviction" for memory in memories)
-            self._copy = self.deletes_later = any(memory.evicts for memory in memories) or (
-                has_policy and await can_delete(self._source)
+    async def select(self) -> None:
+        await self._source.link.select(self.transfer.source)
+        await self._target.select(self.transfer.target)
+
+    async def send(self, progress: ProgressDisplay) -> None:
+        """Copy every key of the database."""
+        await self.select()
+        async for keys in Scan(self._source.link):
+            await self._copier.copy(keys, progress)
+        self.journal.remove_earlier_runs()  # the source no longer has those keys
+
+    async def confirm(self, *, with_replicas: bool) -> None:
+        """Copy the keys again that a primary may have lost, because it has restarted or failed over."""
+        await self.select()
+        for _ in range(_CONFIRMATION_ROUNDS):
+            if with_replicas:
+                await self._target.wait_for_replicas()
+            await self._target.reload()
+            is_confirmed = True
+            for entries in self.journal.batches(except_terms=self._target.terms.values()):
+                is_confirmed = False
+                await self._copier.copy([entry.key for entry in entries])
+            if is_confirmed:
+                return
+        raise CliError("the target keeps restarting or failing over, so it may not hold all keys")
+
+    def list_arrivals(self) -> None:
+        """Tell `Arrivals` which keys the target should hold."""
+        for entries in self.journal.batches():
+            self._arrivals.add(
+                self.transfer.target, [Sent(each.key, each.source.expiry_ms) for each in entries]
             )
 
-    async def send(self, origin: int, database: int, progress: ProgressDisplay) -> set[bytes]:
-        """Send the database that is selected on both sides. Returns its conflicts."""
-        self._database, self._origins[database] = database, origin
-        owners = self._cluster.key_owners()
-        conflicts: set[bytes] = set()
-        async for keys in Scan(self._source):
-            known = len(self.conflicts)
-            # SCAN may return a key twice. A moved key is gone by then, but a conflicting one is not.
-            for owner, names in by_owner((key for key in keys if key not in conflicts), owners).items():
-                if not self._copy and (await self._memory(owner)).evicts:
-                    raise CliError(
-                        f"{self._cluster.connection(owner).address} has become a cache that evicts, so "
-                        "the import has stopped; run this again for the rest"
-                    )
-                await self._send_all(owner, names)
-                progress.keys(len(names))
-            conflicts.update(self.conflicts[known:])
-        return conflicts
+    async def delete_copied(self, progress: ProgressDisplay) -> None:
+        """Delete the keys that the target holds. Those that have changed are copied again, a few times."""
+        await self.select()
+        skipped = {key for group in self.linked for key in group}
+        for _ in range(_DELETION_ROUNDS):
+            self.why_kept = ""
+            for entries in self.journal.batches():
+                held = await self._find_held([entry for entry in entries if entry.key not in skipped])
+                if self.why_kept == TARGET_IS_FULL:
+                    return
+                skipped |= await self._delete_or_copy_again(held, progress)
+            if self.journal.is_empty:
+                return
+            await self.confirm(with_replicas=True)
+        for group in self.linked:
+            await self._delete_together(group, progress)
 
-    async def _send_all(self, owner: str, keys: Sequence[bytes]) -> None:
-        expiries = await self._read_expiries(keys)
-        waiting, arrived = list(expiries), list[Sent]()
-        address = self._cluster.key_connection(owner).address
-        while waiting:
-            size = self._batch.keys if address in self._reached else 1
-            batch, waiting = waiting[:size], waiting[size:]
-            prints = await self._take_fingerprints(batch)
-            is_copied = address not in self._reached and await self._check_route(owner, batch[0])
-            differing = await self._send(owner, batch, replace=self._options.replace or is_copied)
-            for key, fingerprint in zip(batch, prints, strict=True):
-                if key in differing:
-                    self.conflicts.append(key)
-                else:
-                    arrived.append(Sent(key, expiries[key], fingerprint))
-        self._arrivals.add(Batch(self._database, owner, arrived))
+    async def _find_held(self, entries: Sequence[Entry]) -> dict[bytes, Entry]:
+        """Return the entries whose keys are safe on the target."""
+        exists = await self._arrivals.look_up([entry.key for entry in entries])
+        if await self._arrivals.is_evicting():
+            self.why_kept = TARGET_IS_FULL
+            return {}
+        if None in exists.values():
+            self.why_kept = _UNCONFIRMED
+        terms = set(self._target.terms.values())
+        return {entry.key: entry for entry in entries if exists[entry.key] and entry.term in terms}
 
-    async def _read_expiries(self, keys: Sequence[bytes]) -> dict[bytes, int]:
-        """Return the Unix time of each, or 0. Leave out the keys that are gone."""
-        now_ms = int(time.time() * 1000)
-        lives = await self._source.call_many([("PTTL", key) for key in keys])
-        return {
-            key: now_ms + life if isinstance(life, int) and life >= 0 else 0
-            for key, life in zip(keys, lives, strict=True)
-            if life != -2
-        }
+    async def _delete_or_copy_again(self, held: dict[bytes, Entry], progress: ProgressDisplay) -> set[bytes]:
+        """Return the large keys that have changed. Reading those again and again would burden the source."""
+        batches = await self._source.split(list(held))
+        for batch in batches.small:
+            entries = [held[key] for key in batch]
+            changed = await with_grace_period(GRACE_SECONDS, partial(self._delete, entries, progress))
+            await self._copier.copy([entry.key for entry in changed])
+        return {key for key in batches.large if await self._delete([held[key]], progress)}
 
-    async def _take_fingerprints(self, keys: Sequence[bytes]) -> list[bytes]:
-        if self.deletes_later and not self.script_refusal:
-            try:
-                return await take_fingerprints(self._source, keys, self._timeout)
-            except ReplyError as error:
-                self.script_refusal = str(error)
-        return [b""] * len(keys)
+    async def _delete_together(self, keys: Sequence[bytes], progress: ProgressDisplay) -> None:
+        """Delete linked keys unless one has changed, so that a later import still finds their rules."""
+        held = await self._find_held(list(self.journal.find(keys).values()))
+        unchanged, _ = await compare_with_source(self._source, list(held.values()))
+        if len(unchanged) == len(keys):
+            await self._delete(unchanged, progress)
 
-    async def _check_route(self, owner: str, key: bytes) -> bool:
-        """Copy one key, and see that the target notices. Returns whether the key was new there.
+    async def _delete(self, entries: Sequence[Entry], progress: ProgressDisplay) -> list[Entry]:
+        """Delete one batch from the source, and return the keys that have changed.
 
-        On the source's machine, the target's address may lead to another server, or to the source itself.
+        The entries go first. If one outlived its key and a client created that key anew, a resumed import
+        would take the new value for an update, and overwrite the only copy of the old one.
         """
-        target, address = self._cluster.connection(owner), self._cluster.key_connection(owner).address
-        before = await _deliveries(target)
-        (reply,) = await self._migrate(owner, [[key]], copy=True, replace=False)
-        if reply == b"NOKEY":
-            return False
-        is_unanswered = isinstance(reply, ReplyError) and reply.code == "IOERR"
-        if not (is_busy(reply) or is_unanswered):
-            self._check(reply)
-        if before is not None and before == await _deliveries(target):
-            raise CliError(
-                f"{self._source.address} does not reach the target at {address}; give the target an "
-                "address that leads to it from the source's machine too",
-                [str(reply)] if is_unanswered else [],
-            )
-        self._reached[address] = owner
-        return reply == b"OK"
-
-    async def _send(self, owner: str, keys: Sequence[bytes], *, replace: bool) -> set[bytes]:
-        """Return the keys that the target has with another value.
-
-        A batch that got BUSYKEY is retried key by key. Keys that it did transfer are either gone from the
-        source or equal on both sides.
-        """
-        started = trio.current_time()
-        (reply,) = await self._migrate(owner, [keys], copy=self._copy, replace=replace)
-        self._batch.adapt(len(keys), trio.current_time() - started)  # only this holds up the source
-        if not is_busy(reply):
-            self._check(reply)
-            return set()
-        replies = await self._migrate(owner, [[key] for key in keys], copy=self._copy, replace=False)
-        busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
-        self._check(*(reply for reply in replies if not is_busy(reply)))
-        differing = set(await find_differing(self._source, self._cluster.key_connection(owner), busy))
-        equal = [key for key in busy if key not in differing]
-        if equal and (self.deletes_later or not self._copy):  # a moved key brings its expiry along
-            self._check(*await self._migrate(owner, [equal], copy=self._copy, replace=True))
-        return differing
-
-    async def _migrate(
-        self, owner: str, batches: Sequence[Sequence[bytes]], *, copy: bool, replace: bool
-    ) -> list[Reply]:
-        flags = (*(("COPY",) if copy else ()), *(("REPLACE",) if replace else ()))
-        address, timeout_ms = self._cluster.key_connection(owner).address, self._options.timeout_ms
-        commands = [
-            migrate_command(address, keys, timeout_ms, flags, self._cluster.credentials, self._database)
-            for keys in batches
-        ]
-        return await self._source.call_many(commands, timeout=CALL_TIMEOUT + len(batches) * timeout_ms / 1000)
-
-    def _check(self, *replies: Reply) -> None:
-        """NOKEY counts as success: the keys expired or were deleted."""
-        for reply in replies:
-            if isinstance(reply, ReplyError):
-                raise ReplyError(
-                    f"{self._source.address} replied with error: {reply}",
-                    ["The keys that have not arrived are still on the source. Run this again for them."],
-                )
-
-    async def delete_copied(self, linked: Collection[tuple[int, bytes]]) -> bool:
-        """Delete the keys that the target holds. Returns False as soon as it evicts, or is about to.
-
-        The `linked` keys, each with its database, go together: deleting one changes another's fingerprint.
-        """
-        if any([await self._is_full(owner) for owner in self._reached.values()]):
-            return False
-        last: dict[int, list[Sent]] = {}
-        for batch in self._arrivals.batches():
-            answers = await self._arrivals.look_up(batch)
-            if await self._is_full(batch.owner):
-                return False
-            self.unconfirmed += answers.count(None)
-            waiting, together = list[Sent](), last.setdefault(batch.database, [])
-            for sent in compress(batch.keys, answers):
-                (together if (batch.database, sent.key) in linked else waiting).append(sent)
-            while waiting:
-                keys, waiting = waiting[: self._batch.keys], waiting[self._batch.keys :]
-                unordered = await self._delete(batch.database, keys)
-                with suppress(ReplyError):  # without WATCH or MULTI, they stay
-                    target = self._cluster.key_connection(batch.owner)
-                    await delete_equal(self._source, target, unordered, self._timeout)
-        for database, keys in last.items():
-            await self._delete(database, keys)
-        return True
-
-    async def _delete(self, database: int, keys: Sequence[Sent]) -> dict[bytes, bytes]:
-        """Return the fingerprints of the hashes and sets that stay."""
-        await self._source.select(self._origins[database])
-        prints, started = {sent.key: sent.fingerprint for sent in keys}, trio.current_time()
-        unordered = await delete_unchanged(self._source, prints, self._timeout)
-        self._batch.adapt(len(keys), trio.current_time() - started)
-        return {key: prints[key] for key in unordered}
-
-    async def _is_full(self, owner: str) -> bool:
-        memory = await self._memory(owner)
-        return 0 < memory.limit < memory.used or bool(await self._arrivals.evictions(owner))
-
-    async def _memory(self, owner: str) -> Memory:
+        self.journal.remove(entry.key for entry in entries)
         try:
-            return await read_memory(self._cluster.connection(owner))
-        except ReplyError:
-            return _UNKNOWN
-
-
-async def _deliveries(target: Client) -> list[str] | None:
-    """The statistics of the commands with which MIGRATE delivers keys, or None if the server keeps none."""
-    (reply,) = await target.call_many([("INFO", "commandstats")])
-    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
-    return [text for name, text in info.items() if name.startswith("cmdstat_restore")] if info else None
+            changed = await delete_unchanged(self._source, entries)
+        except ReplyError as error:
+            self.why_kept = _CANNOT_DELETE + str(error)
+            # A full source refuses transactions, but may have room in the next round.
+            unchanged, _ = await compare_with_source(self._source, entries)
+            self.journal.put(unchanged)
+            return []
+        self.journal.put(changed)
+        progress.keys(len(entries) - len(changed))
+        return changed

@@ -25,6 +25,8 @@ _SAMPLES_PER_CLASS = 16
 _LARGEST_SAMPLE = 256 << 10
 _ROOM_FOR_SAMPLES = 4 * _LARGEST_SAMPLE
 """With less, a sample could itself cause an eviction."""
+_MEASURED_ELEMENTS = 50_000
+"""Measuring all elements of a huge value would block the source."""
 _SAMPLE_LIFE_MS = 3_600_000
 _KIND_FIELDS = ("shoal_implementation", "valkey_version", "redis_version")
 
@@ -141,7 +143,7 @@ class Room:
 
 def _usage(key: bytes) -> Command:
     """By default, Redis judges a collection by five elements, which can be wrong by a factor of hundreds."""
-    return ("MEMORY", "USAGE", key, "SAMPLES", 0)
+    return ("MEMORY", "USAGE", key, "SAMPLES", _MEASURED_ELEMENTS)
 
 
 async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:

@@ -1,4 +1,4 @@
-"""Compare a key's value on two nodes, after MIGRATE finds that the key exists on the target.
+"""Compare a key's value on two nodes, after a move or a copy finds that the key exists on the target.
 
 DUMP payloads cannot be compared. They include the format version and the encoding, which differ between Redis
 7, Redis 8, Valkey and Shoal for the same value. So we compare what clients can read.
@@ -7,13 +7,11 @@ DUMP payloads cannot be compared. They include the format version and the encodi
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Limits, Reply
-from shoal.cli.tasks import for_each
 
 _VALUES_AT_ONCE = 64
 _LIMITS = Limits()
@@ -53,26 +51,30 @@ async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
 
 
 async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
-    """Compare the values by reading them. Those that are too long to read count as different."""
+    """Compare the values by reading them. Those that are too long to read count as different.
+
+    The nodes are asked in turn. Otherwise, the loss of one would cancel the other's call and break its link.
+    """
     both = [first, second]
-    metadata = await for_each(both, lambda node: _metadata(node, keys))
+    metadata = [await _metadata(node, keys) for node in both]
     present = [
         (key, mine, theirs)
         for key, mine, theirs in zip(keys, *metadata, strict=True)
         if not (_is_missing(mine[0]) or _is_missing(theirs[0]))
     ]
     alike = [(key, mine[0]) for key, mine, theirs in present if mine == theirs]
-    lengths = await for_each(both, lambda node: _lengths(node, alike))
+    lengths = [await _lengths(node, alike) for node in both]
     alike = [
         each
         for each, mine, theirs in zip(alike, *lengths, strict=True)
         if mine is not None and mine == theirs
     ]
-    contents = await for_each(both, lambda node: _contents(node, alike))
+    contents = [await _contents(node, alike) for node in both]
     equal = {key for (key, _), mine, theirs in zip(alike, *contents, strict=True) if mine == theirs}
     for key, kind in alike:
         if kind in (b"hash", b"array") and key in equal:
-            details = await for_each(both, partial(_field_expiries if kind == b"hash" else _cursor, key=key))
+            read_details = _field_expiries if kind == b"hash" else _cursor
+            details = [await read_details(node, key) for node in both]
             if details[0] != details[1]:
                 equal.remove(key)
     return {key: key in equal for key, _, _ in present}
@@ -91,7 +93,7 @@ async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bo
 
 async def _lengths(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[int | None]:
     """Return each value's length, or None if it is too long. The length of an unknown type is 1."""
-    replies = await call_asking(node, [(_reading(kind).length_command, key) for key, kind in keys])
+    replies = await call_asking(node, [(length_command(kind), key) for key, kind in keys])
     return [
         reply if isinstance(reply, int) and reply <= _reading(kind).longest else None
         for reply, (_, kind) in zip(replies, keys, strict=True)
@@ -218,6 +220,11 @@ _READINGS = {
 }
 _ANY_TYPE = _Reading("EXISTS", 1, lambda key: ("DUMP", key), _payload)
 """For the other types, such as a module's."""
+
+
+def length_command(kind: Reply) -> str:
+    """Return the command that counts the elements of a value, given the reply to TYPE."""
+    return _reading(kind).length_command
 
 
 def _reading(kind: Reply) -> _Reading:

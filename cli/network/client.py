@@ -13,7 +13,7 @@ import trio
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import encode_command
-from shoal.cli.network.replies import MalformedReplyError, Reply, ReplyParser
+from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
 from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
 
@@ -23,6 +23,7 @@ Command = Sequence[Argument]
 CONNECT_TIMEOUT = 5.0
 CALL_TIMEOUT = 15.0
 _RECEIVE_BYTES = 65536
+_LARGE_REPLIES = Limits(bulk=4 << 30, total=5 << 30)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,10 @@ class Client:
     def peer_ip(self) -> str:
         """The IP address that this connection was made to."""
         return str(self._standalone.socket.getpeername()[0])
+
+    def accept_large_replies(self) -> None:
+        """Raise the limits on the size of a reply, for a connection that carries the users' values."""
+        self._parser.limits = _LARGE_REPLIES
 
     async def start_tls(self, tls: TlsOptions, timeout: float) -> None:
         """Encrypt the connection before its first command. Raises CliError."""

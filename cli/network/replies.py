@@ -50,7 +50,7 @@ class ReplyParser:
     """An incremental parser. It keeps its state between feeds, so it scans each byte once."""
 
     def __init__(self, limits: Limits | None = None) -> None:
-        self._limits = limits or Limits()
+        self.limits = limits or Limits()
         self._buffer = bytearray()
         self._at = 0
         self._searched = 0
@@ -78,8 +78,8 @@ class ReplyParser:
     def _place(self, value: Reply | _OpenArray) -> Reply | _Incomplete:
         """Put a value into the innermost open array, closing every array this completes."""
         if isinstance(value, _OpenArray):
-            if len(self._open) >= self._limits.depth:
-                raise MalformedReplyError(f"the server's reply nests deeper than {self._limits.depth} arrays")
+            if len(self._open) >= self.limits.depth:
+                raise MalformedReplyError(f"the server's reply nests deeper than {self.limits.depth} arrays")
             if value.missing:
                 self._open.append(value)
                 return _INCOMPLETE
@@ -115,8 +115,8 @@ class ReplyParser:
         """The next line without its CR LF, or None if it has not arrived."""
         end = self._buffer.find(b"\r\n", max(self._at, self._searched))
         length = (end if end >= 0 else len(self._buffer)) - self._at
-        if length > self._limits.line:
-            raise MalformedReplyError(f"the server sent a line of more than {self._limits.line} bytes")
+        if length > self.limits.line:
+            raise MalformedReplyError(f"the server sent a line of more than {self.limits.line} bytes")
         if end < 0:
             self._searched = max(len(self._buffer) - 1, 0)
             return None
@@ -134,7 +134,7 @@ class ReplyParser:
     def _bulk(self, length: int, start: int) -> bytes | _Incomplete | None:
         if length == -1:
             return None
-        if not 0 <= length <= self._limits.bulk:
+        if not 0 <= length <= self.limits.bulk:
             raise MalformedReplyError(f"the server announced a string of {length} bytes")
         end = self._at + length
         if len(self._buffer) < end + 2:
@@ -153,11 +153,11 @@ class ReplyParser:
         if count == -1:
             return None
         self._spent_elements += max(count, 0)
-        if count < 0 or self._spent_elements > self._limits.elements:
+        if count < 0 or self._spent_elements > self.limits.elements:
             raise MalformedReplyError(f"the server announced an array of {count} elements")
         return _OpenArray(count, [])
 
     def _spend(self, size: int) -> None:
         self._spent_bytes += size
-        if self._spent_bytes > self._limits.total:
-            raise MalformedReplyError(f"the server's reply is larger than {self._limits.total} bytes")
+        if self._spent_bytes > self.limits.total:
+            raise MalformedReplyError(f"the server's reply is larger than {self.limits.total} bytes")

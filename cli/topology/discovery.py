@@ -100,6 +100,8 @@ class Cluster:
             await self.connection(primary.id).select(database)
         elif database:
             home = self.home_of(database)
+            if home in self._plain_connections and not self._plain_connections[home].is_usable:
+                await self._plain_connections.pop(home).aclose()
             if home not in self._plain_connections:
                 address = await find_plain_port(self.connection(home), self.credentials)
                 self._plain_connections[home] = await connect(address, self.credentials)

@@ -104,6 +104,8 @@ class StandaloneGroup(Cluster):
         return True
 
     async def _read(self, address: Address) -> StandaloneNode:
+        if str(address) in self._connections and not self.connection(str(address)).is_usable:
+            await self._drop(str(address))
         if str(address) not in self._connections:
             self._connections[str(address)] = await connect(address, self.credentials)
         if (node := await read_standalone(self.connection(str(address)))) is None:

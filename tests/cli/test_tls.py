@@ -18,6 +18,7 @@ from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, needs
 from tests.ports import HOST, free_ports
 from tests.processes.local_cluster import shoal
+from tests.processes.nodes import running_node
 
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 
@@ -83,6 +84,18 @@ async def test_each_option_takes_effect_and_each_mistake_gets_advice(tmp_path, m
         monkeypatch.setenv("SSL_CERT_FILE", authority.ca)  # now the system trusts it
         assert await ping(replace(good, cacert=None)) == "served"
         assert "Hostname mismatch" in await ping(replace(good, cacert=None, sni="any.name"))
+
+
+def test_an_import_works_if_only_one_side_has_tls(tmp_path):
+    authority = Authority(tmp_path / "tls")
+    files = f"ssl_ca_certs={authority.ca}&ssl_certfile={authority.cert}&ssl_keyfile={authority.key}"
+    with tls_nodes(tmp_path, authority) as (secure,), running_node(tmp_path / "plain") as plain:
+        url = f"rediss://{secure.address}?{files}"
+        plain.ask("SET", "key", "value")
+        output("import", url, "--from", plain.address, "--from-no-tls")
+        assert plain.ask("DBSIZE") == 0
+        output("import", plain.address, "--from", url)
+        assert plain.ask("GET", "key") == "value"
 
 
 def test_a_folder_named_tls_that_the_tool_did_not_create_is_never_deleted(tmp_path):

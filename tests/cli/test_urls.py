@@ -12,7 +12,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import plain_url
 from shoal.cli.main import main
-from shoal.cli.migration.importer import Importer
+from shoal.cli.migration.progress import PlainProgress
 from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
 from tests.cli.conftest import HOST, shoal, shoal_process
@@ -113,7 +113,7 @@ def test_an_import_that_renumbers_can_stop_and_go_on(cluster, old, policy, monke
             raise CliError("stopped")
 
     with monkeypatch.context() as patch:
-        patch.setattr(Importer, "_check", stop_half_way)
+        patch.setattr(PlainProgress, "keys", stop_half_way)
         assert "stopped" in refusal(*command)
     assert {*source.keys(), *target.keys()} == set(KEYS)
     succeeds(*command)

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
 
 import pytest
 import trio
 
-from shoal.cli.migration import importer, source_keys
+from shoal.cli.migration import importer, key_copier
 from shoal.cli.migration.arrivals import Arrivals
-from shoal.cli.migration.key_mover import migrate_command
 from shoal.cli.migration.value_comparison import compare_values
-from shoal.cli.network.addresses import Address
 from tests.cli.conftest import Outcome, client, shoal
 from tests.peers import REDIS7_SERVER, needs
-from tests.ports import HOST
 from tests.processes.nodes import Node, running_cluster, running_node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -154,26 +150,24 @@ def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkey
     assert done.document["imported_keys"] + done.document["missing_keys"] == KEYS
 
 
-def test_slow_comparisons_do_not_shrink_the_batches_of_a_repeated_import(source, target, monkeypatch):
-    """The importer's clock advances by a second with each comparison, and stands still otherwise."""
+def test_a_repeated_import_compares_the_keys_in_batches(source, target, monkeypatch):
     comparisons = []
 
     async def compare(*arguments):
         comparisons.append(arguments)
-        return []
+        return await compare_values(*arguments)
 
     fill(source)
     fill(target)
-    monkeypatch.setattr(importer, "find_differing", compare)
-    monkeypatch.setattr(importer, "trio", SimpleNamespace(current_time=lambda: len(comparisons)))
+    monkeypatch.setattr(key_copier, "compare_values", compare)
     assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
     assert len(comparisons) < 10
 
 
-def test_a_move_stops_when_the_target_becomes_a_cache(source, target, monkeypatch):
+def test_a_move_deletes_nothing_when_the_target_becomes_a_cache(source, target, monkeypatch):
     fill(source)
     before(monkeypatch, importer.Importer, "send", lambda: limit(target, "1mb"))
-    assert (move(source, target).status, sizes(source, target)) == (1, [KEYS, 0])
+    assert (move(source, target).status, sizes(source)) == (1, [KEYS])
 
 
 def test_no_write_between_the_copy_and_the_deletion_is_lost(source, target, monkeypatch):
@@ -186,8 +180,9 @@ def test_no_write_between_the_copy_and_the_deletion_is_lost(source, target, monk
     source.ask("EXPIRE", "expiry", 100_000)
     limit(target, "10mb")
     before(monkeypatch, importer.Importer, "delete_copied", write)
-    assert move(source, target, "--json").document["written_meanwhile"] == 2
-    assert (sorted(source.ask("KEYS", "*")), target.ask("GET", "target")) == (["expiry", "value"], "new")
+    assert move(source, target, "--json").document["written_meanwhile"] == 0
+    assert (sizes(source), target.ask("TTL", "expiry")) == ([0], -1)
+    assert target.ask("MGET", "value", "target", "same") == ["old+", "new", "old"]
 
 
 def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
@@ -206,17 +201,17 @@ def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
     assert "evicted 1 other key" in done.out
 
 
-@pytest.mark.parametrize("lacking", ["-eval", "-del"])
+@pytest.mark.parametrize("lacking", ["-eval -watch", "-eval -multi", "-del -unlink"])
 def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacking):
     source.ask("SET", "key", 1)
-    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", lacking)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", *lacking.split())
     limit(target, "10mb")
     done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
     assert (done.status, "keeps 1 key" in done.out, sizes(source, target)) == (0, True, [1, 1])
 
 
-@pytest.mark.parametrize("rules", ["+info +scan +migrate", "+@all -del"])
-def test_a_move_into_a_target_without_a_limit_needs_no_scripts(source, target, rules):
+@pytest.mark.parametrize("rules", ["+info +scan +dump +pttl +del +@transaction", "+@all -del"])
+def test_a_move_needs_only_one_way_to_delete(source, target, rules):
     source.ask("SET", "key", 1)
     source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", *rules.split())
     limit(target, "0")
@@ -259,17 +254,11 @@ def test_a_server_is_not_moved_into_itself(source):
     assert sizes(source) == [1]
 
 
-@pytest.mark.parametrize("is_itself", [True, False])
-def test_no_key_leaves_if_the_source_finds_another_server_at_the_address(
-    source, target, shards, monkeypatch, is_itself
-):
-    def lead_astray(address, *arguments):
-        return migrate_command(Address(HOST, (source if is_itself else shards[0]).port), *arguments)
-
-    source.ask("SET", "b", 1)
-    monkeypatch.setattr(importer, "migrate_command", lead_astray)
-    timeout = ("--timeout", "200") if is_itself else ()  # a server does not answer its own MIGRATE
-    assert "does not reach the target" in move(source, target, "--replace", *timeout).err
+def test_a_user_who_cannot_read_is_told_what_an_import_needs(source, target):
+    source.ask("SET", "key", 1)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+info", "+scan", "+migrate")
+    done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
+    assert (done.status, "needs INFO, SCAN, DUMP and PTTL" in done.err) == (1, True)
     assert sizes(source, target) == [1, 0]
 
 
@@ -323,7 +312,7 @@ def test_a_list_is_not_judged_by_its_first_elements(target, tmp_path):
 
 
 @needs(REDIS7_SERVER)
-def test_a_table_that_was_only_read_meanwhile_leaves_the_source(target, tmp_path, monkeypatch):
+def test_tables_that_are_read_or_written_meanwhile_leave_the_source(target, tmp_path, monkeypatch):
     """A table of Redis begins to grow at 1024 elements, and each read then reorders it."""
     members = [f"member:{number}" for number in range(1030)]
 
@@ -338,7 +327,7 @@ def test_a_table_that_was_only_read_meanwhile_leaves_the_source(target, tmp_path
 
     async def compare_and_write(*arguments):
         outcomes = await compare_values(*arguments)
-        if "late" in map(bytes.decode, outcomes):
+        if b"late" in outcomes:
             redis.ask("SADD", "late", "new")
         return outcomes
 
@@ -349,7 +338,7 @@ def test_a_table_that_was_only_read_meanwhile_leaves_the_source(target, tmp_path
         redis.ask("EXPIRE", "lasting", 100_000)
         limit(target, "10mb")
         before(monkeypatch, importer.Importer, "delete_copied", use)
-        monkeypatch.setattr(source_keys, "compare_values", compare_and_write)
-        assert "keeps 3 keys that changed" in move(redis, target, "--pipeline", "10").out
-        assert sorted(redis.ask("KEYS", "*")) == ["lasting", "late", "written"]
-        assert (move(redis, target, "--replace").status, sizes(redis, target)) == (0, [0, 5])
+        monkeypatch.setattr(key_copier, "compare_values", compare_and_write)
+        assert (move(redis, target, "--pipeline", "10").status, sizes(redis, target)) == (0, [0, 5])
+        assert [target.ask("SISMEMBER", key, "new") for key in ("written", "late")] == [1, 1]
+        assert target.ask("TTL", "lasting") > 150_000

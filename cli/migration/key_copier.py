@@ -1,0 +1,247 @@
+"""Copy the keys of one database through the tool, and decide about those that the target has already.
+
+For such a key, the first rule that applies decides:
+
+1. The journal says that this value has arrived. Whatever the target has now is at least as new, and stays.
+2. With `--replace`, the key is overwritten.
+3. The values are equal.
+4. The target still has an earlier copy of ours, which is updated.
+5. Otherwise, the key is a conflict, and both sides keep their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from hashlib import sha256
+
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.conflicts import hash_tag
+from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint
+from shoal.cli.migration.journal import Entry, Journal
+from shoal.cli.migration.key_writer import KeyWriter, read_fingerprint
+from shoal.cli.migration.large_values import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader, stage
+from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.source_keys import Source, Value
+from shoal.cli.migration.target import Failures, Target, temporary_error
+from shoal.cli.migration.value_comparison import compare_values
+from shoal.cli.network.client import Client, Command
+from shoal.cli.tasks import with_grace_period
+
+_STAGING_ATTEMPTS = 3
+GRACE_SECONDS = 3.0
+"""After Ctrl-C, a batch gets this long to arrive and be recorded."""
+
+
+class _NeedsDumpError(CliError):
+    """A large value cannot be copied in chunks. The text says why."""
+
+
+class KeyCopier:
+    """Both sides must have the database selected. Each key ends up in the journal or in `conflicts`."""
+
+    def __init__(
+        self,
+        source: Source,
+        target: Target,
+        journal: Journal,
+        printer: Printer,
+        *,
+        import_id: str,
+        replace: bool,
+        moves: bool,
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._journal = journal
+        self._printer = printer
+        self._import_id = import_id
+        self._replace = replace
+        self._moves = moves
+        self._writer = KeyWriter(source, target, journal)
+        self.conflicts: set[bytes] = set()
+
+    async def copy(self, keys: Sequence[bytes], progress: ProgressDisplay | None = None) -> None:
+        # SCAN may return a key twice.
+        batches = await self._source.split([key for key in keys if key not in self.conflicts])
+        for batch in batches.small:
+            size = await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch))
+            if progress:
+                progress.keys(len(batch), size)
+        for key in batches.large:
+            await self._copy_large(key)
+            if progress:
+                progress.keys(1)
+
+    async def _copy_batch(self, keys: Sequence[bytes]) -> int:
+        """Copy keys as DUMP payloads, and return the size of those."""
+        values = await self._source.dump(keys)
+        self._journal.remove(set(keys) - {value.key for value in values})
+        present = await self._find_present(keys)
+        entries = self._journal.find(list(present))
+        absent: list[Value] = []
+        replaced: list[Value] = []
+        doubtful: list[Value] = []
+        arrived: list[Entry] = []
+        for value in values:
+            entry = entries.get(value.key)
+            if value.key not in present:
+                absent.append(value)
+            elif entry and self._has_arrived(value, entry):
+                arrived.append(entry)
+            elif self._may_replace(value, entry):
+                replaced.append(value)
+            else:
+                doubtful.append(value)
+        self._journal.put(arrived)
+        doubtful += await self._writer.write(absent, replace=self._replace, is_created=True)
+        await self._writer.write(replaced, replace=True, is_created=False)
+        for value in await self._adopt_equal(doubtful, entries):
+            await self._update(value, entries.get(value.key))
+        return sum(len(value.payload) for value in values)
+
+    async def _find_present(self, keys: Sequence[bytes]) -> set[bytes]:
+        results = await self._target.call({key: [(b"EXISTS", key)] for key in keys})
+        return {key for key, (reply,) in results.items() if reply == 1}
+
+    def _has_arrived(self, value: Value, entry: Entry) -> bool:
+        is_confirmed = entry.term in self._target.terms.values()
+        return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
+
+    def _may_replace(self, value: Value, entry: Entry | None) -> bool:
+        """Whether `--replace` applies. It spares a value that a client has written since we sent ours."""
+        is_newer = entry and entry.is_created and self._source.is_same(entry.source, value.fingerprint)
+        return self._replace and not is_newer
+
+    async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
+        """Record the keys that are equal on both sides, and return those that differ."""
+        terms = self._target.terms
+        is_equal = await self._compare([value.key for value in values])
+        # A key that has just vanished on one side is left unconfirmed, so that it is tried again.
+        self._journal.put(Entry(value.key, UNKNOWN, UNKNOWN) for value in values if value.key not in is_equal)
+        equal = [value for value in values if is_equal.get(value.key)]
+        await self._copy_expiries(equal, entries)
+        # The comparison has read the source anew. If the key has changed, we do not know what it saw.
+        again = await self._source.dump([value.key for value in equal])
+        digests = {value.key: value.fingerprint.digest for value in again}
+        for index, value in enumerate(equal):
+            if digests.get(value.key) != value.fingerprint.digest:
+                equal[index] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
+        await self._writer.adopt(equal, terms)
+        return [value for value in values if is_equal.get(value.key) is False]
+
+    async def _compare(self, keys: Sequence[bytes]) -> dict[bytes, bool]:
+        """Return whether each key is equal on both sides. Keys on only one side are left out."""
+        is_equal: dict[bytes, bool] = {}
+
+        async def compare(link: Client, names: Sequence[bytes]) -> Failures:
+            outcomes = await compare_values(self._source.link, link, names)
+            # A redirect looks like a difference, so check that the node still serves those keys.
+            unequal = [key for key in names if not outcomes.get(key)]
+            replies = await link.call_many([("EXISTS", key) for key in unequal])
+            failures: Failures = {}
+            for key, reply in zip(unequal, replies, strict=True):
+                if error := temporary_error([reply]):
+                    failures[key] = error
+                    outcomes.pop(key, None)
+            is_equal.update(outcomes)
+            return failures
+
+        await self._target.on_owners(keys, compare)
+        return is_equal
+
+    async def _copy_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
+        """Give equal keys the source's expiry, if they move or if it has changed since their copy."""
+        requests: dict[bytes, list[Command]] = {}
+        for value in equal:
+            expiry_ms = value.fingerprint.expiry_ms
+            entry = entries.get(value.key)
+            if entry is None:
+                is_due = self._moves
+            else:
+                is_due = not (
+                    entry.is_created and self._source.is_same_expiry(entry.source.expiry_ms, expiry_ms)
+                )
+            if expiry_ms and is_due:
+                requests[value.key] = [("PEXPIRE", value.key, self._source.ttl_ms(expiry_ms))]
+        for key, (reply,) in (await self._target.call(requests)).items():
+            if isinstance(reply, ReplyError):
+                raise ReplyError(f"{reply} (setting the expiry of {text_of(key)} on the target)")
+
+    async def _update(self, value: Value, entry: Entry | None) -> None:
+        """Update our earlier copy, or else record a conflict."""
+        if entry is None or not await self._writer.update(value, entry):
+            self.conflicts.add(value.key)
+            self._journal.remove([value.key])
+
+    async def _copy_large(self, key: bytes) -> None:
+        """Copy a key in chunks if possible, and otherwise with DUMP."""
+        # A resumed import uses the same name, and so removes what the interrupted one has left.
+        suffix = sha256(self._import_id.encode() + key).hexdigest()[:16]
+        name = f"shoal-import:{hash_tag(key)}:{suffix}".encode()
+        failure = None
+        try:
+            await self._copy_in_chunks(key, name)
+        except (_NeedsDumpError, ReplyError) as error:
+            failure = error
+        await self._target.call({name: [("UNLINK", name)]})
+        if isinstance(failure, ReplyError) and failure.code == "OOM":
+            raise failure
+        if failure:
+            self._printer.warning(f"The source pauses to dump the large key {text_of(key)}: {failure}")
+            await self._copy_batch([key])
+
+    async def _copy_in_chunks(self, key: bytes, name: bytes) -> None:
+        type_name = await self._source.link.call("TYPE", key)
+        if type_name == b"none":
+            self._journal.remove([key])
+            return
+        if not isinstance(type_name, bytes) or type_name not in CHUNKED_TYPES:
+            raise _NeedsDumpError("its type cannot be read in chunks")
+        stage_value = partial(self._stage, key, type_name, name)
+        if not await self._find_present([key]):
+            await self._writer.write([await stage_value()], replace=self._replace, is_created=True)
+            return
+        value = Value(key, await self._source.read_in_chunks(key))
+        entries = self._journal.find([key])
+        entry = entries.get(key)
+        terms = self._target.terms
+        if entry and self._has_arrived(value, entry):
+            self._journal.put([entry])
+        elif self._may_replace(value, entry):
+            await self._writer.write([await stage_value()], replace=True, is_created=False)
+        elif await self._is_equal_in_chunks(value):
+            await self._copy_expiries([value], entries)
+            await self._writer.adopt([value], terms)
+        else:
+            await self._update(await stage_value() if entry else value, entry)
+
+    async def _is_equal_in_chunks(self, value: Value) -> bool:
+        ours = value.fingerprint
+        theirs = await self._target.on_owner(
+            value.key, partial(read_fingerprint, key=value.key, in_chunks=True)
+        )
+        return ours.digest == theirs.digest and bool(ours.expiry_ms) == bool(theirs.expiry_ms)
+
+    async def _stage(self, key: bytes, type_name: bytes, name: bytes) -> Value:
+        """Copy a value in chunks to a temporary name on the target."""
+        link = self._source.link
+        for _ in range(_STAGING_ATTEMPTS):
+            await link.call("UNWATCH")
+            await link.call("WATCH", key)
+            reader = ChunkReader(link, key, type_name)
+            if await stage(reader, self._target, name):
+                break
+        else:
+            raise _NeedsDumpError("the target did not keep its chunks")
+        expiry_ms = await self._source.read_expiry(key)
+        await link.call("MULTI")
+        has_changed = await link.call("EXEC") is None
+        if expiry_ms is None or (has_changed and type_name in ORDERED_TYPES):
+            raise _NeedsDumpError("it changed while it was read in chunks")
+        if has_changed:
+            self._printer.warning(
+                f"The large key {text_of(key)} changed while it was read. Its copy may lack some changes."
+            )
+        return Value(key, Fingerprint(str(reader.digest), expiry_ms), staged_as=name)

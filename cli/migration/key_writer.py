@@ -1,0 +1,139 @@
+"""Write imported keys to the target, and record each write in the journal before and after it is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import ReplyError
+from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
+from shoal.cli.migration.journal import Entry, Journal
+from shoal.cli.migration.large_values import read_digest
+from shoal.cli.migration.source_keys import Source, Value
+from shoal.cli.migration.target import Target, temporary_error
+from shoal.cli.network.client import Client, Command
+from shoal.cli.network.replies import Reply
+
+
+class KeyWriter:
+    """Writes keys, and reads their fingerprints back, because servers encode values differently."""
+
+    def __init__(self, source: Source, target: Target, journal: Journal) -> None:
+        self._source = source
+        self._target = target
+        self._journal = journal
+
+    async def write(self, values: Sequence[Value], *, replace: bool, is_created: bool) -> list[Value]:
+        """Write keys, and return those that exist already. Raises ReplyError if the target refuses one."""
+        self._journal.put(Entry(value.key, value.fingerprint, UNKNOWN, "", is_created) for value in values)
+        terms = self._target.terms
+        results = await self._target.call({value.key: self._commands(value, replace) for value in values})
+        # After a failover, we do not know which of the two primaries confirmed a write.
+        is_confirmed = terms == self._target.terms
+        entries: list[Entry] = []
+        existing: list[Value] = []
+        refusal = None
+        for value in values:
+            replies = results[value.key]
+            outcome = replies[1 if value.staged_as else 0]
+            if outcome in (b"OK", 1):
+                term = self._target.term_of(value.key) if is_confirmed else ""
+                entries.append(Entry(value.key, value.fingerprint, _read(value, replies), term, is_created))
+            elif outcome == 0 or (isinstance(outcome, ReplyError) and outcome.code == "BUSYKEY"):
+                existing.append(value)
+            else:
+                refusal = refusal or ReplyError(f"{outcome!s} (writing {text_of(value.key)} to the target)")
+        self._journal.put(entries)
+        if refusal:
+            raise refusal
+        return existing
+
+    async def adopt(self, values: Sequence[Value], terms: dict[str, str]) -> None:
+        """Record keys that were found equal on both sides while the primaries had these `terms`."""
+        results = await self._target.call({value.key: _reads(value) for value in values})
+        entries = []
+        for value in values:
+            term = self._target.term_of(value.key) if terms == self._target.terms else ""
+            entries.append(Entry(value.key, value.fingerprint, _read(value, results[value.key]), term))
+        self._journal.put(entries)
+
+    async def update(self, value: Value, entry: Entry) -> bool:
+        """Overwrite the copy that `entry` describes. Returns False if the target has another value."""
+
+        async def compare_and_write(link: Client) -> bool:
+            nonlocal entry
+            await link.call_many([("UNWATCH",)])
+            await link.call("WATCH", value.key)
+            current = await self._find_copy(link, entry)
+            if current is None:
+                return False
+            entry = Entry(value.key, value.fingerprint, current)
+            self._journal.put([entry])
+            await link.call("MULTI")  # alone, because without it the write would be unconditional
+            commands = [*self._commands(value, replace=True), ("EXEC",)]
+            replies = await link.call_many(commands, timeout=self._target.timeout)
+            results = replies[-1] if isinstance(replies[-1], list) else []
+            for reply in (*replies, *results):
+                if isinstance(reply, ReplyError):
+                    raise reply
+            if results:
+                term = self._target.term_of(value.key)
+                self._journal.put([Entry(value.key, value.fingerprint, _read(value, results), term)])
+            return bool(results)
+
+        try:
+            return await self._target.on_owner(value.key, compare_and_write)
+        except ReplyError as error:
+            if error.code == "OOM":
+                raise
+            return False  # the target lacks or forbids one of the commands
+
+    async def _find_copy(self, link: Client, entry: Entry) -> Fingerprint | None:
+        """Return the key's fingerprint on the target, if the import wrote that value."""
+        if entry.target != UNKNOWN:
+            current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
+            if current == entry.target:
+                return current
+        if not entry.term and entry.source != UNKNOWN:  # the write may have arrived without our knowing
+            current = await read_fingerprint(link, entry.key, in_chunks=entry.source.is_chunked)
+            if current.digest == entry.source.digest:
+                return current
+        return None
+
+    def _commands(self, value: Value, replace: bool) -> list[Command]:
+        ttl_ms = self._source.ttl_ms(value.fingerprint.expiry_ms)
+        if name := value.staged_as:
+            expire = ("PEXPIRE", name, ttl_ms) if ttl_ms else ("PERSIST", name)
+            return [expire, ("RENAME" if replace else "RENAMENX", name, value.key), *_reads(value)]
+        options = (b"REPLACE",) if replace else ()
+        return [(b"RESTORE", value.key, ttl_ms, value.payload, *options), *_reads(value)]
+
+
+async def read_fingerprint(link: Client, key: bytes, *, in_chunks: bool) -> Fingerprint:
+    """Read the fingerprint of one key on the target."""
+    digest = await read_digest(link, key) if in_chunks else _digest(await link.call("DUMP", key))
+    replies = await link.call_many([("PEXPIRETIME", key)])
+    if error := temporary_error(replies):
+        raise error
+    return Fingerprint(digest, expiry_of(replies[0]))
+
+
+def _reads(value: Value) -> list[Command]:
+    """Return the commands that read what we cannot know of the copy's fingerprint."""
+    commands: list[Command] = []
+    if value.fingerprint.expiry_ms:
+        commands.append((b"PEXPIRETIME", value.key))
+    if value.payload:
+        commands.append((b"DUMP", value.key))
+    return commands
+
+
+def _read(value: Value, replies: list[Reply]) -> Fingerprint:
+    """Build the copy's fingerprint, by removing the replies to `_reads` from the end of `replies`."""
+    digest = _digest(replies.pop()) if value.payload else value.fingerprint.digest
+    expiry_ms = expiry_of(replies.pop()) if value.fingerprint.expiry_ms else 0
+    return Fingerprint(digest, expiry_ms)
+
+
+def _digest(reply: Reply) -> str:
+    return payload_digest(reply) if isinstance(reply, bytes) else ""
