@@ -6,7 +6,6 @@ SKIPINITIALSCAN sees only later writes.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Iterable
 from contextlib import aclosing, suppress
 from pathlib import Path
@@ -21,7 +20,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.network.snapshot_download import receive_snapshot
-from shoal.cli.snapshot_server import loaded
+from shoal.cli.snapshot_server import open_snapshot_server
 from shoal.cli.topology.discovery import Cluster, expect_list
 
 _CREATE, _ALIAS, _SYNONYMS = b"FT.CREATE", b"FT.ALIASADD", b"FT.SYNUPDATE"
@@ -265,7 +264,7 @@ def _listed(names: set[Name]) -> str:
 
 async def _read_from_snapshot(source: Address, credentials: Credentials) -> Definitions:
     """The definitions precede the keys, so the download ends early."""
-    start, password = KeylessSnapshot(), secrets.token_hex()
+    start = KeylessSnapshot()
     async with connected(source, credentials) as link, aclosing(receive_snapshot(link)) as chunks:
         async for chunk in chunks:
             if start.feed(chunk):
@@ -273,6 +272,6 @@ async def _read_from_snapshot(source: Address, credentials: Credentials) -> Defi
     with TemporaryDirectory(prefix="shoal-") as folder:
         path = Path(folder, "start.rdb")
         start.write(path)
-        with loaded(path, password) as server:
-            async with connected(server.address, Credentials(password=password)) as link:
-                return await read_definitions(link)
+        async with open_snapshot_server() as server:
+            await server.load(path)
+            return await read_definitions(server.link)

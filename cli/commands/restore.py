@@ -6,9 +6,9 @@ through the tool as DUMP payloads. Existing values are kept by default, so a res
 
 from __future__ import annotations
 
-import secrets
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from functools import reduce
 from operator import or_
 from pathlib import Path
@@ -29,10 +29,10 @@ from shoal.cli.migration.target import Target
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
-from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials, connected
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries
-from shoal.cli.snapshot_server import loaded, read_formats
+from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server, read_formats
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
@@ -66,15 +66,17 @@ async def run_restore(
     slots = _owned_by(snapshots).bit_count()
     if 0 < slots < SLOT_COUNT:
         printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
-    sizes = {snapshot.path: await _check_file(snapshot.path, printer) for snapshot in snapshots}
-    if choice := _choose(source_database, target_database):
-        sizes = _only(choice.source, sizes, printer)
-    # A script gives --replace on purpose, so only a person is asked.
-    asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
-    if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
-        printer.document({})
-        return 1
-    async with open_any(seed, credentials) as cluster:
+    async with AsyncExitStack() as stack:
+        server = await stack.enter_async_context(open_snapshot_server())
+        sizes = {snapshot.path: await _check_file(server, snapshot.path, printer) for snapshot in snapshots}
+        if choice := _choose(source_database, target_database):
+            sizes = _only(choice.source, sizes, printer)
+        # A script gives --replace on purpose, so only a person is asked.
+        asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
+        if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
+            printer.document({})
+            return 1
+        cluster = await stack.enter_async_context(open_any(seed, credentials))
         _require_writable(cluster, printer)
         used = {path: await _fitting(path, keys, choice, cluster, printer) for path, keys in sizes.items()}
         parts = _plan(snapshots, last_wins=options.replace)
@@ -82,7 +84,7 @@ async def run_restore(
         if await room.read_limits():
             for part in parts:
                 printer.step(f"Measuring {part.snapshot.path.name}")
-                await _measure(part, used[part.snapshot.path], room)
+                await _measure(server, part, used[part.snapshot.path], room)
         room.require(printer, force=force)
         target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
         with open_arrivals(target) as arrivals:
@@ -91,7 +93,7 @@ async def run_restore(
             try:
                 for part in parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
-                    await restorer.restore(part, used[part.snapshot.path], choice)
+                    await restorer.restore(server, part, used[part.snapshot.path], choice)
                 tally = Tally(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
@@ -126,12 +128,11 @@ def _only(
     return {path: {database: keys[database]} if database in keys else {} for path, keys in sizes.items()}
 
 
-async def _measure(part: Part, databases: Mapping[int, int], room: Room) -> None:
-    password, slots = secrets.token_hex(), part.wanted_slots()
-    with loaded(part.snapshot.path, password) as server:
-        async with connected(server.address, Credentials(password=password)) as link:
-            for index, into in databases.items():
-                await room.measure(link, index, _slots_in(index, slots), into=into)
+async def _measure(server: SnapshotServer, part: Part, databases: Mapping[int, int], room: Room) -> None:
+    slots = part.wanted_slots()
+    await server.load(part.snapshot.path)
+    for index, into in databases.items():
+        await room.measure(server.link, index, _slots_in(index, slots), into=into)
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -182,15 +183,13 @@ def _summarize(restorer: Restorer, tally: Tally, printer: Printer, *, dry_run: b
     printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **tally.fields()})
 
 
-async def _check_file(snapshot: Path, printer: Printer) -> dict[int, int]:
+async def _check_file(server: SnapshotServer, snapshot: Path, printer: Printer) -> dict[int, int]:
     """Return the number of keys in each database that has keys, or search indexes of its own."""
     printer.step(f"Checking {snapshot.name}")
-    password = secrets.token_hex()
     try:
-        with loaded(snapshot, password) as server:
-            async with connected(server.address, Credentials(password=password)) as link:
-                used = dict.fromkeys(await databases_with_definitions(link), 0)
-            used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
+        await server.load(snapshot)
+        used = dict.fromkeys(await databases_with_definitions(server.link), 0)
+        used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         _copied_slots(snapshot, 0)
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
@@ -275,27 +274,28 @@ class Restorer:
         self.rules = RuleCopier(target.cluster)
         self.indexes = IndexCopier(target.cluster, printer, replace=options.replace, dry_run=dry_run)
 
-    async def restore(self, part: Part, databases: Mapping[int, int], choice: Choice | None) -> None:
-        password = secrets.token_hex()  # other users of this machine must not read the backup
+    async def restore(
+        self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: Choice | None
+    ) -> None:
         slots = part.wanted_slots()
-        with loaded(part.snapshot.path, password) as (address, source, skipped_indexes):
-            async with connected(address, Credentials(password=password)) as link:
-                await self._copy_libraries(link)
-                await self._copy_indexes(link, slots, choice)
-                if skipped_indexes:
-                    self.indexes.note_missed(
-                        f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
-                        "read their format. Create them with FT.CREATE."
-                    )
-                for index, into in databases.items():
-                    if index and not _slots_in(index, slots):
-                        continue
-                    source.call("SELECT", index)
-                    await link.select(index)
-                    await self._target.select(into)
-                    await self._copy_keys(source, link, into, _slots_in(index, slots))
-                    if not self._dry_run:
-                        await self._copy_split_rules(link)
+        await server.load(part.snapshot.path)
+        link = server.link
+        await self._copy_libraries(link)
+        await self._copy_indexes(link, slots, choice)
+        if server.skipped_indexes:
+            self.indexes.note_missed(
+                f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
+                "read their format. Create them with FT.CREATE."
+            )
+        for index, into in databases.items():
+            if index and not _slots_in(index, slots):
+                continue
+            server.client.call("SELECT", index)
+            await link.select(index)
+            await self._target.select(into)
+            await self._copy_keys(server.client, link, into, _slots_in(index, slots))
+            if not self._dry_run:
+                await self._copy_split_rules(link)
 
     async def _copy_indexes(self, source: Client, slots: int, choice: Choice | None) -> None:
         whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]

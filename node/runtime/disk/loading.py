@@ -159,7 +159,7 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
             server.keyspace.flush()
             server.keyspace.functions = ()
             server.keyspace.set_module_data({})
-            await _load_in_slices(load_rdb(server, saver.path, keep_expired=False), server, saver.disk.system)
+            await _load_in_slices(_load_and_warn(server, saver.path, log), server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
         server.rdb.changes_saved = server.keyspace.changes
@@ -169,6 +169,13 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
     finally:
         server.end_loading()
     server.blocked.end_wait(request.waiting, reply)
+
+
+def _load_and_warn(server: Server, path: Path, log: Log) -> Slices[None]:
+    """Load an RDB file, and log what was left out, as at startup."""
+    loader = yield from load_rdb(server, path, keep_expired=False)
+    for text in loader.warnings:
+        log.warning(text)
 
 
 def _merge_rdb(server: Server, path: Path, *, replace: bool) -> None:

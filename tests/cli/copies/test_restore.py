@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -65,6 +66,13 @@ def test_a_dry_run_names_what_would_be_overwritten_and_changes_nothing(emptied, 
     report = shoal("restore", emptied.url, tmp_path, "--dry-run", "--replace", "--json").document
     assert (report["ok"], report["restored_keys"], report["conflicts"]) == (True, 2, ["a"])
     assert contents(emptied) == {"a": b"newer"}
+
+
+def test_one_temporary_server_reads_all_snapshots(emptied, tmp_path, monkeypatch):
+    start = Mock(wraps=Server)
+    monkeypatch.setattr("shoal.cli.snapshot_server.Server", start)
+    assert shoal("restore", emptied.url, tmp_path).lines[-1] == "[OK] Restored 2 keys."
+    assert (start.call_count, contents(emptied)) == (1, DATA)
 
 
 def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
