@@ -1,4 +1,4 @@
-"""Progress of a slot migration: a live bar on a terminal, otherwise one line per group of slots."""
+"""Progress of a slot migration or an import: a live bar on a terminal, otherwise plain lines."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class PlainProgress:
 
 
 class BarProgress:
-    """Shows slots, keys, bytes, keys per second and remaining time, redrawn in place."""
+    """Shows slots, keys, bytes, keys per second and remaining time, as far as they fit on one line."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
@@ -81,20 +81,22 @@ class BarProgress:
         self._slots = self._all_slots = self._keys = self._all_keys = self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
-        from rich.progress import BarColumn, TextColumn, TimeElapsedColumn, TimeRemainingColumn
+        from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
         from rich.progress import Progress as RichProgress
+        from rich.table import Column
 
         self._all_slots, self._all_keys = slots, keys
         self._started = time.monotonic()
         self._bar = RichProgress(
-            BarColumn(),
+            BarColumn(bar_width=None),  # it takes the rest of the line
             TextColumn("{task.description}"),
-            TimeElapsedColumn(),
+            TimeRemainingColumn(table_column=Column(no_wrap=True)),
             TextColumn("left"),
-            TimeRemainingColumn(),
         )
         # Count each slot as a few keys, which is about its cost, so that empty slots advance the bar too.
-        self._task = self._bar.add_task(self._description(), total=slots * _SLOT_COST + keys)
+        self._task = self._bar.add_task(
+            self._description(self._bar.console.width), total=slots * _SLOT_COST + keys
+        )
         self._bar.start()
 
     def keys(self, count: int, size: int = 0) -> None:
@@ -120,20 +122,29 @@ class BarProgress:
 
     def _advance(self, amount: int) -> None:
         if self._bar is not None and self._task is not None:
-            self._bar.update(self._task, advance=amount, description=self._description())
+            self._bar.update(
+                self._task, advance=amount, description=self._description(self._bar.console.width)
+            )
 
-    def _description(self) -> str:
+    def _description(self, columns: int) -> str:
+        """Return the figures, without the last ones if they would crowd out the bar."""
         rate = self._keys / max(time.monotonic() - self._started, 0.001)
-        keys = f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}"
-        return f"{self._slots}/{self._all_slots} slots, {keys}, {rate:.0f} keys/s"
+        figures = [f"{self._slots}/{self._all_slots} slots"] if self._all_slots else []
+        figures += [f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}", f"{rate:.0f} keys/s"]
+        text = ", ".join(figures)
+        while len(text) > columns - _BAR_COLUMNS - _TIME_COLUMNS and ", " in text:
+            text = text.rpartition(", ")[0]
+        return text
 
 
+_BAR_COLUMNS = 20
+_TIME_COLUMNS = len("  0:00:00 left")
 _SLOT_COST = 4
 _REPORT_EVERY_SECONDS = 2.0
 
 
 def _size(size: int) -> str:
-    """Only atomic migrations from a Shoal node report their bytes."""
+    """Only imports and atomic migrations from a Shoal node report their bytes."""
     return f", {size / 1e6:.1f} MB" if size else ""
 
 

@@ -41,6 +41,18 @@ def test_a_pipe_gets_one_line_per_group_of_slots() -> None:
     ]
 
 
+@pytest.mark.parametrize("slots", [0, 16384])
+def test_at_80_columns_the_bar_is_wide_and_nothing_is_cut(monkeypatch, capsys, slots: int) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    with BarProgress(Printer()) as progress:
+        progress.begin(slots, 1_000_000)
+        progress.keys(1_000_000, 2_000_000_000)
+        progress.moved(range(slots), 1_000_000, "a:1", "b:2")
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.count("━") >= 20 and line.endswith(" 0:00:00 left")
+    assert "1000000/1000000 keys" in line and ("slots" in line) == bool(slots)
+
+
 @pytest.mark.processes
 @needs(REDIS7_SERVER)
 def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]) -> None:
