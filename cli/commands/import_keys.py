@@ -32,6 +32,7 @@ from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
@@ -149,6 +150,7 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
     else:
         health = check(cluster.view)
         report(cluster.view, health, printer)
+        require_readable_owners(cluster.view)
         if not health.sound:
             raise CliError(
                 "Please fix your cluster problems before importing: see the report above, and shoal fix"
@@ -194,7 +196,8 @@ async def _import_keys(
     source = Source(link, timeout, options.batch_keys)
     target = Target(cluster, timeout)
     if options.replace or not copy:
-        await _refuse_shared_keyspace(link, target, transfers[0])
+        for each in transfers:
+            await _refuse_shared_keyspace(link, target, each)
     folder = _journal_folder(printer)
     with open_arrivals(target) as arrivals, ExitStack() as journals:
         importers = []

@@ -37,6 +37,7 @@ from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
 from shoal.cli.topology.health import check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -142,6 +143,7 @@ def _require_writable(cluster: Cluster, printer: Printer) -> None:
         return
     health = check(cluster.view)
     report(cluster.view, health, printer, show_nodes=False)
+    require_readable_owners(cluster.view)
     if not health.sound:
         raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
 

@@ -22,7 +22,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
 from shoal.cli.topology.info_fields import other_databases, parse_info
-from shoal.cli.topology.plain_ports import find_plain_port, refuse_plain_port
+from shoal.cli.topology.plain_ports import find_plain_port, read_run_id, refuse_plain_port
 from shoal.cli.topology.views import (
     LiveNode,
     NodeEntry,
@@ -103,10 +103,25 @@ class Cluster:
             if home in self._plain_connections and not self._plain_connections[home].is_usable:
                 await self._plain_connections.pop(home).aclose()
             if home not in self._plain_connections:
-                address = await find_plain_port(self.connection(home), self.credentials)
-                self._plain_connections[home] = await connect(address, self.credentials)
+                self._plain_connections[home] = await self._connect_to_plain_port(home)
             await self._plain_connections[home].select(database)
             self._home = home
+
+    async def _connect_to_plain_port(self, node_id: str) -> Client:
+        """Connect to a node's plain port. Outside its container, that number may be another server's."""
+        address = await find_plain_port(self.connection(node_id), self.credentials)
+        link = await connect(address, self.credentials)
+        try:
+            run_id = await read_run_id(link)
+            for each in (node_id, *self._connections):  # local nodes share a port
+                if await read_run_id(self.connection(each)) == run_id:
+                    return link
+            raise UnavailableError(
+                f"{address} is another server than the cluster's plain port; run this in the nodes' network"
+            )
+        except BaseException:
+            await link.aclose()
+            raise
 
     def home_of(self, database: int) -> str:
         """The id of the primary of a whole database."""

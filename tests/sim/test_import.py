@@ -295,6 +295,16 @@ def test_an_import_into_a_whole_database_survives_a_restart_of_its_primary(monke
     assert scene.cluster.ask_all(primary, [("SELECT", 1), ("DBSIZE",)], PLAIN_PORT)[1] == len(KEYS)
 
 
+def test_no_key_leaves_if_another_server_has_the_number_of_the_plain_port(monkeypatch):
+    scene = Scene(
+        monkeypatch, cluster_whole_databases=True, cluster_databases=2, cluster_plain_port=PLAIN_PORT
+    )
+    listeners = scene.cluster.network.listeners
+    listeners[scene.cluster.owner_of(home_slot(1)).host, PLAIN_PORT] = listeners[scene.node.host, PORT]
+    with pytest.raises(CliError, match="is another server"):
+        scene.run(database=1)
+
+
 def test_the_source_keeps_all_keys_if_the_target_stays_down(scene):
     scene.after("RESTORE", scene.cluster.nodes[1].kill)
     with pytest.raises(CliError, match="gave up on the target"):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from shoal.cli.embedded import Cluster, Server
+from shoal.node.persistence.module_encoding import encode_saved
+from shoal.node.persistence.rdb_primitives import encode_string
 from tests.cli.conftest import shoal
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import PATIENT_MS
@@ -73,6 +76,16 @@ def test_one_temporary_server_reads_all_snapshots(emptied, tmp_path, monkeypatch
     monkeypatch.setattr("shoal.cli.snapshot_server.Server", start)
     assert shoal("restore", emptied.url, tmp_path).lines[-1] == "[OK] Restored 2 keys."
     assert (start.call_count, contents(emptied)) == (1, DATA)
+
+
+def test_only_the_snapshot_with_unreadable_indexes_is_reported(emptied, tmp_path):
+    indexes = SimpleNamespace(type_name="ft_index0", saved_version=lambda: 999, save=lambda: iter([1]))
+    saved = b"".join(encode_saved(indexes, encode_string, (1,)))
+    (tmp_path / "nodes.json").unlink()
+    (tmp_path / "future.rdb").write_bytes(b"REDIS0012\xf7" + saved + b"\xff" + bytes(8))
+    done = shoal("restore", emptied.url, tmp_path)
+    (note,) = [line for line in done.lines if "Any search indexes" in line]
+    assert "future.rdb" in note and contents(emptied) == DATA
 
 
 def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
