@@ -51,6 +51,12 @@ class ShardEntry(NamedTuple):
         members = (each.members for each in (self, other) if each.position == position)
         return ShardEntry(max(self.term, other.term), position, frozenset.intersection(*members))
 
+    def includes(self, other: ShardEntry) -> bool:
+        """Whether merging `other` would change nothing."""
+        if other.term > self.term or other.position > self.position:
+            return False
+        return other.position < self.position or self.members <= other.members
+
 
 class Move(NamedTuple):
     """The latest migration of some slots. It fences the earlier ones."""
@@ -132,13 +138,9 @@ class Record(NamedTuple):
             for shard, entry in other.shards.items()
             if entry != self.entry(shard)
         }
-        if len(other.moves) == 1:
-            has_moves = other.moves[0] in self.moves
-        else:
-            has_moves = other.moves in ((), self.moves)
         return Record(
             shards={**self.shards, **changed} if changed else self.shards,
-            moves=self.moves if has_moves else _latest((*self.moves, *other.moves)),
+            moves=self._merge_moves(other.moves),
             epoch=max(self.epoch, other.epoch),
             keepers=other.keepers if other.keepers.version > self.keepers.version else self.keepers,
             ballot=max(self.ballot, other.ballot),
@@ -146,7 +148,18 @@ class Record(NamedTuple):
 
     def includes(self, other: Record) -> bool:
         """Whether `other` has nothing newer than this record."""
-        return self.merge(other) == self
+        if other.epoch > self.epoch or other.ballot > self.ballot:
+            return False
+        if other.keepers.version > self.keepers.version:
+            return False
+        for shard, entry in other.shards.items():
+            if not self.entry(shard).includes(entry):
+                return False
+        return self._merge_moves(other.moves) == self.moves
+
+    def _merge_moves(self, moves: tuple[Move, ...]) -> tuple[Move, ...]:
+        is_known = moves[0] in self.moves if len(moves) == 1 else moves in ((), self.moves)
+        return self.moves if is_known else _latest((*self.moves, *moves))
 
     def __str__(self) -> str:
         """Format the record. The ballot's node ID comes last, so that a truncated text is invalid."""

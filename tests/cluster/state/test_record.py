@@ -44,6 +44,7 @@ def test_copies_merge_in_any_order_and_any_number_of_times(first, second, third)
     assert both == second.merge(first) == both.merge(both)
     assert both.merge(third) == first.merge(second.merge(third))
     assert both.includes(first) and both.includes(second)
+    assert first.includes(second) == (both == first)
 
 
 @pytest.mark.slow
