@@ -90,6 +90,9 @@ class ClusterDriver:
     def is_member(self, node_id: str) -> bool:
         return self.server.cluster is not None and node_id in self.server.cluster.view.nodes
 
+    def count_members(self) -> int:
+        return 0 if self.server.cluster is None else len(self.server.cluster.view.nodes)
+
     def count_link_over_limit(self) -> None:
         if self.server.cluster is not None:
             self.server.cluster.link_buffer_limit_exceeded += 1

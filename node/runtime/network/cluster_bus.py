@@ -41,6 +41,8 @@ BATCH_BYTES = 128 * 1024
 """After this much input, about 40 pings, the clients get a turn."""
 FIRST_PACKET_SECONDS = 5
 """A node introduces itself right after connecting. A link without a valid packet by then is closed."""
+FIRST_PACKET_SECONDS_PER_MEMBER = 0.25
+"""A large cluster allows more time, because after a restart all members authenticate at once."""
 INBOUND_KEEPALIVE_SECONDS = 60
 """We only reply on an inbound link, so nothing else tells us that its peer has lost power."""
 UNKNOWN_PEER_PACKET_BYTES = 64 * 1024
@@ -63,6 +65,9 @@ class BusHandler(Protocol):
 
     def is_member(self, node_id: str) -> bool:
         """Whether the node with this id is known."""
+
+    def count_members(self) -> int:
+        """Return the number of known nodes."""
 
     def count_link_over_limit(self) -> None:
         """Count a link that is dropped because its send buffer is full."""
@@ -196,7 +201,8 @@ class Bus:
         with suppress(OSError):  # the peer may have disconnected
             keep_alive(sock, INBOUND_KEEPALIVE_SECONDS)
         link = BusLink(self._next_inbound)
-        link.cancel_scope.deadline = trio.current_time() + FIRST_PACKET_SECONDS
+        seconds = max(FIRST_PACKET_SECONDS, FIRST_PACKET_SECONDS_PER_MEMBER * self.handler.count_members())
+        link.cancel_scope.deadline = trio.current_time() + seconds
         self._next_inbound -= 1
         self._unknown_peers.add(link.cancel_scope)
         self.links[link.id] = link

@@ -25,7 +25,8 @@ MESSAGE = Publish(None, [(b"channel", b"x" * 100_000)])
 class RecordingHandler:
     """Records the events of the bus."""
 
-    def __init__(self) -> None:
+    def __init__(self, members: int = 2) -> None:
+        self.members = members
         self.events: list[Event] = []
         self.dropped = self.turns = 0
 
@@ -41,6 +42,9 @@ class RecordingHandler:
 
     def is_member(self, node_id: str) -> bool:
         return node_id == MEMBER
+
+    def count_members(self) -> int:
+        return self.members
 
 
 def accept(bus: Bus) -> socket.socket:
@@ -75,6 +79,17 @@ async def test_the_kernel_probes_an_inbound_link() -> None:
             await until(lambda: link.socket is not None)
             assert link.socket.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         await until(lambda: not bus.links)
+
+
+@pytest.mark.parametrize(("members", "seconds"), [(2, 5), (20, 5), (100, 25)])
+async def test_a_silent_link_gets_more_time_in_a_large_cluster(autojump_clock, members, seconds) -> None:
+    async with trio.open_nursery() as nursery:
+        bus = Bus(RecordingHandler(members), nursery)
+        with accept(bus):
+            await trio.sleep(seconds - 0.1)
+            assert bus.links
+            await trio.sleep(0.2)
+            assert not bus.links
 
 
 @pytest.mark.parametrize("configured", [LIMIT, 0])
