@@ -52,20 +52,26 @@ async def wait_until(
     links: Links, good: Callable[[Mapping[str, str]], bool], progress: Progress | None = None
 ) -> None:
     """Poll until every node's state satisfies `good`. The caller sets the timeout."""
-    ready: list[Client] = []
+    progress = progress or Progress()
+    joined: set[Client] = set()
+    ready: set[Client] = set()
 
     async def wait(link: Client) -> None:
         while True:
             try:
-                if good(await read_state(link)):
-                    break
+                state = await read_state(link)
             except ReplyError as error:
                 if error.code != "LOADING":
                     raise
+            else:
+                if sees_whole_cluster(state):
+                    joined.add(link)
+                    progress.update("nodes see the whole cluster", len(joined), len(links))
+                if good(state):
+                    break
             await pause_between_polls(len(links))
-        ready.append(link)
-        if progress is not None:
-            progress.update("nodes serve", len(ready), len(links))
+        ready.add(link)
+        progress.update("nodes serve", len(ready), len(links))
 
     await for_each(list(links.values()), wait)
 
