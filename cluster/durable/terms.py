@@ -33,7 +33,8 @@ from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermStat
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
 
-ASK_EVERY_MS = 200
+QUESTIONS_PER_RETRY = 5
+"""A shard that waits is polled this much faster than `exchange.retry_ms`, so at most every 200 ms."""
 MINIMUM_PATIENCE_MS = 1000
 LOG_AFTER_MS = 2000
 
@@ -436,7 +437,8 @@ def _announce(context: Context, state: TermState) -> None:
     is_asking |= state.awaits_leader
     status, kind = _status(context, state), QUESTION if is_asking or not state.has_directive else REPORT
     news = status._replace(position=NO_POSITION), state.waiting_since_ms
-    every_ms = ASK_EVERY_MS if is_asking else max(context.settings.node_timeout_ms, ASK_EVERY_MS)
+    poll_ms = exchange.retry_ms(context) // QUESTIONS_PER_RETRY
+    every_ms = poll_ms if is_asking else max(context.settings.node_timeout_ms, poll_ms)
     for node_id in sorted(nodes_in_shard(context.view, state) & context.view.nodes.keys()):
         exchange.tell(
             context, context.view.nodes[node_id], MODULE_ID, status, kind, every_ms=every_ms, news=news

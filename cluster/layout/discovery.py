@@ -26,7 +26,7 @@ REPLY = 1
 POLL_INTERVAL_MS = 500
 ADDRESS_TTL_MS = 5000
 """How long an address counts after it was last seen. Some DNS servers return another subset each time."""
-DIALS_PER_TICK = 4
+DIALS_PER_SWEEP = 4
 """Most nodes find one with a smaller ID in their first few attempts, and need no more (see bootstrap.py)."""
 
 
@@ -205,7 +205,7 @@ def _dial_some(context: LayoutContext, due: list[Seed]) -> None:
     connections = context.discovery.connections
     context.rng.shuffle(due)
     due.sort(key=lambda address: connections[address].dialed_ms)
-    for address in due[:DIALS_PER_TICK]:
+    for address in due[:DIALS_PER_SWEEP]:
         connection = connections[address]
         connection.link = links.dial(context, "", *address).id
         connection.dialed_ms = context.now_ms

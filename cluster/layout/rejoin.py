@@ -28,7 +28,8 @@ from shoal.cluster.state.shards import successor_of
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
-REJECTION_TTL_MS = 3 * exchange.REPEAT_MS
+REJECTION_TTL_RETRIES = 3
+"""How many retries of our spec notice a rejection counts for."""
 
 
 # On a member
@@ -64,8 +65,12 @@ def on_rejected(context: LayoutContext, sender: Node, shard_id: str) -> None:
 def has_forgotten_us(context: LayoutContext, node: Node) -> bool:
     """Whether a node has recently rejected us, and has no link to us."""
     rejected_ms = context.controller.unknown_to.get(node.id)
-    is_recent = rejected_ms is not None and context.now_ms < rejected_ms + REJECTION_TTL_MS
+    is_recent = rejected_ms is not None and _is_recent(context, rejected_ms)
     return is_recent and node.inbound_link not in context.view.links
+
+
+def _is_recent(context: LayoutContext, rejected_ms: int) -> bool:
+    return context.now_ms < rejected_ms + REJECTION_TTL_RETRIES * exchange.retry_ms(context)
 
 
 def is_forgotten(context: LayoutContext) -> bool:
@@ -93,7 +98,7 @@ def advance(context: LayoutContext) -> None:
     state.unknown_to = {
         node_id: rejected_ms
         for node_id, rejected_ms in state.unknown_to.items()
-        if context.now_ms < rejected_ms + REJECTION_TTL_MS
+        if _is_recent(context, rejected_ms)
     }
 
 

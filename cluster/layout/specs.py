@@ -18,7 +18,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.layout import discovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
+from shoal.cluster.membership.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.markers import Term, parse_id
@@ -199,7 +199,7 @@ def _announce(context: LayoutContext) -> None:
         may_have_forgotten_us = node.inbound_link not in view.links
         if node.spec != view.spec or may_have_forgotten_us:
             notice = SpecNotice(node.id, view.spec, view.myself.shard_id)
-            exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=REPEAT_MS)
+            exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=retry_ms(context))
 
 
 def send(context: LayoutContext, receiver: str, link: Link | None, kind: int) -> None:

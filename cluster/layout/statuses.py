@@ -14,7 +14,7 @@ from shoal.cluster.failover import empty_restart
 from shoal.cluster.layout import health
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
+from shoal.cluster.membership.exchange import QUESTION, retry_ms
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
@@ -166,7 +166,7 @@ def announce(context: Context, status: NodeStatus) -> None:
     """
     for node in context.view.others():
         if _last_received(context, node) is None:
-            exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=REPEAT_MS)
+            exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=retry_ms(context))
         else:
             exchange.tell(context, node, MODULE_ID, status)
 

@@ -18,10 +18,21 @@ from shoal.cluster.state.view import Node
 REPORT, QUESTION = 0, 1
 """The kinds of message. The receiver of a question replies with its own status."""
 REPEAT_MS = 1000
+RETRY_MS_PER_NODE = 100
 
 
 class Status(Protocol):
     def encode(self) -> bytes: ...
+
+
+def retry_ms(context: Context) -> int:
+    """Return how long to wait for an answer before asking again: from a second to half the node timeout.
+
+    After a restart, every node asks all others at once, so answers take longer in a larger cluster.
+    Retries that came sooner would delay them further, until the cluster made no progress at all.
+    """
+    scaled_ms = min(RETRY_MS_PER_NODE * len(context.view.nodes), context.settings.node_timeout_ms // 2)
+    return max(REPEAT_MS, scaled_ms)
 
 
 def tell(

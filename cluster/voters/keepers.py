@@ -22,7 +22,7 @@ from shoal.cluster import quorum
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS
+from shoal.cluster.membership.exchange import QUESTION, retry_ms
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -34,7 +34,7 @@ from shoal.cluster.voters import reconfiguration
 NOBODY: Group = frozenset()
 """The keepers of a record that is not in force."""
 DIGEST_PREFIX = "#"
-EXCHANGES_PER_TICK = 3
+EXCHANGES_PER_SWEEP = 3
 """The fan-out of anti-entropy. It is small, because most peers get a change from elsewhere meanwhile."""
 
 
@@ -92,13 +92,14 @@ def agree(context: Context, update: Record) -> bool:
 def _replicate(context: Context, ids: Group, update: Record) -> None:
     """Send our whole record to those of the nodes that have not reported the update."""
     view = context.view
+    every_ms = retry_ms(context)
     for node_id in sorted(ids & view.nodes.keys()):
         node = view.nodes[node_id]
         if listens(view, node) and not _has_saved(context, update, node):
             sent = exchange.last_told(node, MODULE_ID)
             # While the update is in flight, other changes to the record are no reason to send it again.
             in_flight = sent if isinstance(sent, Record) and sent.includes(update) else None
-            exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=REPEAT_MS, news=in_flight)
+            exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=every_ms, news=in_flight)
 
 
 def is_agreed(context: Context, update: Record) -> bool:
@@ -226,10 +227,12 @@ def spread(context: Context) -> None:
         if not listens(view, node):
             continue
         sent = exchange.last_told(node, MODULE_ID)
-        needs_repair = exchanges < EXCHANGES_PER_TICK and node.is_working and node.record != view.record
+        needs_repair = exchanges < EXCHANGES_PER_SWEEP and node.is_working and node.record != view.record
         if sent is None or needs_repair:
             digest = digest or _digest(view.record)
-            if exchange.tell(context, node, MODULE_ID, digest, QUESTION, every_ms=REPEAT_MS, news=sent):
+            if exchange.tell(
+                context, node, MODULE_ID, digest, QUESTION, every_ms=retry_ms(context), news=sent
+            ):
                 exchanges += 1
 
 

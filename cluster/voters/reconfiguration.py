@@ -22,7 +22,7 @@ from shoal.cluster import quorum
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPEAT_MS, REPORT
+from shoal.cluster.membership.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.state.context import Context, Election, Reconfiguration
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
@@ -208,7 +208,7 @@ def _announce(context: Context) -> None:
     for node in view.others():
         theirs = node.voter_status
         agrees = theirs is not None and (theirs.ballot, theirs.voters) == (status.ballot, status.voters)
-        interval_ms = max(context.settings.node_timeout_ms, REPEAT_MS) if agrees else REPEAT_MS
+        interval_ms = max(context.settings.node_timeout_ms if agrees else 0, retry_ms(context))
         exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=interval_ms if repeats else inf)
 
 
