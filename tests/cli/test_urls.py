@@ -173,6 +173,7 @@ FOR_ALL_DATABASES = {
     **dict.fromkeys(("create", "reshard", "rebalance", "fix"), "URL"),
     "add-node": "1 URL",
     "del-node": "URL 1",
+    "failover": "URL 1",
     "set-timeout": "URL 100",
     "backup": "URL backup",
 }
