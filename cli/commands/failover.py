@@ -155,7 +155,11 @@ def _timeout_error(replica: LiveNode, mode: Mode, timeout: float) -> CliError:
         needs = "to catch up with its primary, and the votes of a majority"
     return CliError(
         f"{replica.address} did not take over within {timeout:g} seconds",
-        [f"It needs {needs}.", f"See shoal why {replica.address}"],
+        [
+            f"It needs {needs}.",
+            "After a recent election in this shard, Redis may refuse another for four node timeouts.",
+            f"See shoal why {replica.address}",
+        ],
     )
 
 
@@ -166,12 +170,13 @@ async def _wait_until_settled(
     followers = [node for node in cluster.view.replicas_of(former.line.id) if node.id != promoted.id]
     if isinstance(former, LiveNode):
         followers.append(former)
+    shard = {node.id for node in (promoted, *followers)}
     nudger = GossipNudger()
     while True:
         view = await cluster.load()
         is_serving = await _is_serving(cluster, promoted.id)
         has_other_outage = view.claimed_bits != ALL_SLOTS and not running_unread(view)
-        lagging = _uninformed(view, promoted.id)
+        lagging = _uninformed(view, shard)
         lagging += [node.address for node in followers if not await _follows(cluster, node.id, promoted.id)]
         if ((is_serving or has_other_outage) and not lagging) or trio.current_time() >= deadline:
             break
@@ -190,13 +195,20 @@ async def _wait_until_settled(
         )
 
 
-def _uninformed(view: Topology, primary_id: str) -> list[Address]:
-    """Return the nodes that still take the new primary for a replica."""
-    return [
-        node.address
-        for node in view.nodes
-        if any(line.id == primary_id and not line.is_primary for line in node.view)
-    ]
+def _uninformed(view: Topology, shard: set[str]) -> list[Address]:
+    """Return the nodes that have a role in this shard wrong, or whose bus links are not ready.
+
+    They would ignore the next failover. Redis also reconnects a link after each MEET of the nudger.
+    """
+    roles = {node.id: node.line.primary_id for node in view.nodes if node.id in shard}
+
+    def is_informed(node: LiveNode) -> bool:
+        if node.id in shard and any("handshake" in line.flags for line in node.view):
+            return False
+        members = (line for line in node.view if line.id in roles)
+        return all(line.connected and line.primary_id == roles[line.id] for line in members)
+
+    return [node.address for node in view.nodes if not is_informed(node)]
 
 
 async def _is_serving(cluster: Cluster, primary_id: str) -> bool:

@@ -293,3 +293,11 @@ def test_a_server_outside_cluster_mode_is_named(tmp_path: Path, nodes: Nodes) ->
     tried = shoal("check", plain)
     assert tried.status == 1
     assert "not in cluster mode" in tried.err
+
+
+def test_a_failover_can_be_undone_at_once(nodes: Nodes) -> None:
+    primary, replica = nodes.start(2)
+    assert shoal("create", primary, replica, "--replicas", 1, "--yes").status == 0
+    for promoted in (replica, primary):
+        done = shoal("failover", primary)
+        assert done.lines[-1] == f"[OK] {promoted} is the primary now.", done
