@@ -60,7 +60,7 @@ def add_shell_command(
     add("-t", dest="timeout", type=seconds, help="seconds to wait for a connection")
     add("-2", dest="resp3", action="store_false", default=False, help="use RESP2 (the default)")
     add("-3", dest="resp3", action="store_true", help="use RESP3")
-    add("-c", dest="follow", action="store_true", help="follow MOVED and ASK redirects, also in --pipe")
+    add("-c", dest="follow", action="store_true", help="follow MOVED and ASK redirects")
     add("-e", dest="fail_on_error", action="store_true", help="exit with status 1 after an error reply")
     add("-x", dest="read_last", action="store_true", help="read the last argument from standard input")
     add("-r", dest="repeat", type=int, default=1, help="how often to run the command; -1 means forever")

@@ -1,7 +1,10 @@
 """`--pipe`: load the commands on standard input, and count their replies.
 
-One server gets the input as it is. For a cluster, the input is parsed in batches, and each command goes to
-the primary of its slot. A command that has no single slot runs alone, after all earlier ones.
+A named server gets the input as it is, even with -c. Scripts send one file to each primary, as redis-cli
+requires, and routing would then apply each command several times.
+
+For a whole cluster, the input is parsed in batches, and each command goes to the primary of its slot.
+A command that has no single slot runs alone, after all earlier ones.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.blocking import BlockingClient, Frame
 from shoal.cli.shell.command_keys import KeyFinder
 from shoal.cli.shell.pipe_progress import PipeProgress
-from shoal.cli.shell.router import NO_SLOT, TIMEOUT_SECONDS, Request, Router
+from shoal.cli.shell.router import NO_SLOT, TIMEOUT_SECONDS, Node, Request, Router
 from shoal.cli.shell.session import Session
 from shoal.cli.shell.shards import is_for_all_shards
 from shoal.cli.shell.splitting import can_split, run_split
@@ -33,6 +36,10 @@ _NEED_ONE_CONNECTION = {
 }  # fmt: skip
 """These change what later commands do, or do not get exactly one reply. So does CLIENT REPLY."""
 _OBJECTS_PER_COLLECTION = 200_000
+_HOW_TO_ROUTE = (
+    "Other nodes own some of the keys. To send each to its node, name the cluster and no node: "
+    "SHOAL_TARGET=HOST:PORT shoal cli --pipe"
+)
 
 _Batch = list[list[bytes]]
 
@@ -40,13 +47,13 @@ _Batch = list[list[bytes]]
 def run_pipe(session: Session) -> tuple[int, int]:
     """Return the number of errors and of all replies."""
     with closing(PipeProgress(has_bar=not session.as_redis_cli)) as progress:
-        if session.follows_slots():
+        if session.means_all_shards():
             with closing(Router(session.seeds, session.open)) as router, _fewer_collections():
                 _ClusterLoad(session, router, progress).run(_parse(progress.read_input()))
         else:
             _stream(session.connection(), progress.read_input(), progress)
             if progress.has_redirects:
-                session.notes.say("Other nodes own some of the keys. With -c, --pipe sends each to its node.")
+                session.notes.say(_HOW_TO_ROUTE)
     return progress.errors, progress.replies
 
 
@@ -115,7 +122,7 @@ class _ClusterLoad:
                 rest = self._route(batch)
                 self._flush()
                 if rest:
-                    self._stream_rest(itertools.chain([self._transaction, rest], batches))
+                    self._stream_rest(self._transaction + rest, batches)
                     return
             if self._transaction:
                 raise CliError("the input ends inside MULTI, so that transaction was not sent")
@@ -201,16 +208,31 @@ class _ClusterLoad:
             self._progress.count(reply)
         self._completed = self._progress.replies
 
-    def _stream_rest(self, batches: Iterable[_Batch]) -> None:
-        """Send the remaining input on one connection. That works on a plain port or a single shard."""
+    def _stream_rest(self, first: _Batch, later: Iterable[_Batch]) -> None:
+        """Send the remaining input on one connection, to the owner of its first key."""
+        batches: Iterable[_Batch] = itertools.chain([first], later)
         node, *others = self._router.primaries
         if others and not self._session.uses_plain_port:
-            raise CliError(
-                "commands such as WATCH, SUBSCRIBE and CLIENT REPLY cannot be spread over shards; "
-                "leave them out, or name one node with -p and without -c"
-            )
+            node = next(self._owners_of(first), node)
+            batches = (self._require_owner(node, batch) for batch in batches)
         with closing(self._session.open(node)) as client:
             _stream(client, map(encode_commands, batches), self._progress)
+
+    def _require_owner(self, node: Node, batch: _Batch) -> _Batch:
+        """Return the batch if the node owns all of its keys. After CLIENT REPLY, MOVED could go unseen."""
+        if any(owner != node for owner in self._owners_of(batch)):
+            raise CliError(
+                "commands such as WATCH, SUBSCRIBE and CLIENT REPLY cannot be spread over shards; "
+                "leave them out, or name one node with -p"
+            )
+        for command in batch:
+            self._session.note_one_node(command, node)
+        return batch
+
+    def _owners_of(self, batch: _Batch) -> Iterator[Node]:
+        for command in batch:
+            for key in self._keys_of(command):
+                yield self._router.owner_of(key_slot(key))
 
 
 def _title(command: Sequence[bytes]) -> bytes:

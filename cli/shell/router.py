@@ -83,6 +83,9 @@ class Router:
     def primaries(self) -> list[Node]:
         return list(dict.fromkeys(self._owners[:SLOT_COUNT]))
 
+    def owner_of(self, slot: int) -> Node:
+        return self._owners[slot]
+
     def add(self, request: Request) -> None:
         """Queue a request for `run`."""
         if request.slot in self._held:

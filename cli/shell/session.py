@@ -42,7 +42,7 @@ class Session:
     def __init__(self, options: Namespace) -> None:
         options.seeds = _given_addresses(options)
         self.as_redis_cli: bool = options.as_redis_cli
-        """Whether to leave out what redis-cli lacks: notes, the progress bar and the routing of --pipe."""
+        """Whether to leave out what redis-cli lacks: notes and the progress bar."""
         self._names_node = bool(options.seeds)
         apply_target_seeds(options)
         server = None if options.seeds else to_connect()
@@ -116,10 +116,6 @@ class Session:
     def means_all_shards(self) -> bool:
         """Whether the next command is for a whole cluster, because the user named no node."""
         return not self._names_node and not self._is_in_transaction and self._sees_shards()
-
-    def follows_slots(self) -> bool:
-        """Whether this is a client of a cluster: with -c, or without an address."""
-        return self._follows and not self.as_redis_cli and self._sees_shards()
 
     @contextmanager
     def primaries(self) -> Iterator[list[BlockingClient]]:
@@ -202,7 +198,7 @@ class Session:
         return bool(self._is_cluster) and not self.uses_plain_port
 
     def _say_one_node(self, subject: str, node: Address | str) -> None:
-        if self.follows_slots():
+        if self._follows and not self.as_redis_cli and self._sees_shards():
             self.notes.say(
                 f"{subject} goes only to the node {node}. shoal call sends a command to all nodes."
             )

@@ -64,9 +64,8 @@ def measure_pipes(shards: Sequence[Node], home: Path, keys: int, value: str) -> 
     commands = home / "commands"
     with commands.open("wb") as file:
         file.writelines(hiredis.pack_command(("SET", f"key:{number:012}", value)) for number in range(keys))
-    measure(
-        "`shoal cli -c --pipe`", (*TOOL, "cli", "-c", "-p", shards[0].port, "--pipe"), shards, keys, commands
-    )
+    routed = ("env", f"SHOAL_TARGET={shards[0].address}", *TOOL, "cli", "--pipe")
+    measure("`shoal cli --pipe`", routed, shards, keys, commands)
     with running_cluster(home / "single", 1) as single:
         arguments = ("-p", single[0].port, "--pipe")
         measure("`shoal cli --pipe`", (*TOOL, "cli", *arguments), single, keys, commands)

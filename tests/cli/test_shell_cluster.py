@@ -101,7 +101,7 @@ def test_a_load_routes_every_kind_of_command(cli, monkeypatch):
         (encode_command(("SET", "b", "value"))[:-4], "in the middle of a command"),
         (b"MULTI\nSET b 1\n", "complete only for the first 1 command"),
         (b"MULTI\nSET b 1\nSET a 2\nEXEC\n", "must share a slot"),
-        (b"WATCH b\nSET b 1\n", "cannot be spread"),
+        (b"WATCH a\nSET b 1\n", "cannot be spread"),
         (b"RENAME a b\n", "CROSSSLOT"),
         (b"NONSENSE b\n", "unknown command"),
     ],
@@ -112,13 +112,18 @@ def test_a_load_reports_what_it_cannot_run(cli, pair, rest, message):
     assert (ask(pair[1], "GET", "a"), ask(pair[0], "GET", "b")) == ("1", None)
 
 
-def test_a_load_for_a_named_node_is_routed_only_with_c(cli, pair):
+def test_a_load_for_a_named_node_is_not_routed(cli, pair):
     lines = b"INCR a\nINCR b\n"
-    assert "With -c" in cli(pair[0], "--pipe", input=lines).err
+    assert "SHOAL_TARGET" in cli("-c", pair[0], "--pipe", input=lines).err
     wrapped = cli("--as-redis-cli", "-c", pair[0], "--pipe", input=lines)
     assert wrapped.err == f"MOVED {key_slot(b'a')} :{port_of(pair[1])}\n"
-    assert cli("-c", pair[0], "--pipe", input=lines).status == 0
-    assert cli("MGET", "a", "b").lines == ["1", "3"]
+    assert cli("-c", pair[1], "--pipe", input=lines).status == 1
+    assert cli("MGET", "a", "b").lines == ["1", "2"]
+
+
+def test_a_load_for_one_shard_may_use_watch(cli):
+    lines = b"WATCH a\nMULTI\nINCR a\nEXEC\n"
+    assert cli("--pipe", input=lines) == Outcome(0, "errors: 0, replies: 4\n", "")
 
 
 def test_a_script_that_fails_after_a_write_is_not_repeated(cli):
