@@ -19,7 +19,7 @@ from shoal.cli.local.state import default_root
 from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
 from shoal.cli.migration.importer import TARGET_IS_FULL, Importer, Transfer
 from shoal.cli.migration.journal import open_journal
-from shoal.cli.migration.key_copier import KeyCopier
+from shoal.cli.migration.key_copier import KeyCopier, Orphans
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.room import Room
@@ -307,8 +307,18 @@ async def _finish(
                 why_kept = why_kept or importer.why_kept
         if await arrivals.is_evicting():
             tally = await arrivals.count()
+    for importer in importers:
+        _report_orphans(importer.orphans, printer)
     conflicts = [key for importer in importers for key in sorted(importer.conflicts)]
     return Outcome(tally, conflicts, why_kept)
+
+
+def _report_orphans(orphans: Orphans, printer: Printer) -> None:
+    if orphans.total:
+        printer.warning(
+            f"The target keeps {count(orphans.total, 'key')} that the source has deleted or renamed "
+            f"since the copy, such as {', '.join(map(text_of, orphans.examples))}."
+        )
 
 
 def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> None:

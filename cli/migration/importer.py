@@ -56,6 +56,7 @@ class Importer:
         self._copier = copier
         self._arrivals = arrivals
         self.conflicts = copier.conflicts
+        self.orphans = copier.orphans
         self.linked: list[list[bytes]] = []
         """Groups of time series that compaction rules link. Deleting one key changes the others."""
         self.why_kept = ""
@@ -70,7 +71,8 @@ class Importer:
         await self.select()
         async for keys in Scan(self._source.link):
             await self._copier.copy(keys, progress)
-        self.journal.remove_earlier_runs()  # the source no longer has those keys
+        for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
+            await self._copier.copy([entry.key for entry in entries])
 
     async def confirm(self, *, with_replicas: bool) -> None:
         """Copy the keys again that a primary may have lost, because it has restarted or failed over."""
@@ -112,7 +114,7 @@ class Importer:
             await self._delete_together(group, progress)
 
     async def _find_held(self, entries: Sequence[Entry]) -> dict[bytes, Entry]:
-        """Return the entries whose keys are safe on the target."""
+        """Return the entries whose keys are safe on the target, and remove those whose copies are gone."""
         exists = await self._arrivals.look_up([entry.key for entry in entries])
         if await self._arrivals.is_evicting():
             self.why_kept = TARGET_IS_FULL
@@ -120,7 +122,9 @@ class Importer:
         if None in exists.values():
             self.why_kept = _UNCONFIRMED
         terms = set(self._target.terms.values())
-        return {entry.key: entry for entry in entries if exists[entry.key] and entry.term in terms}
+        confirmed = [entry for entry in entries if entry.term in terms]
+        self.journal.remove(entry.key for entry in confirmed if exists[entry.key] is False)
+        return {entry.key: entry for entry in confirmed if exists[entry.key]}
 
     async def _delete_or_copy_again(self, held: dict[bytes, Entry], progress: ProgressDisplay) -> set[bytes]:
         """Return the large keys that have changed. Reading those again and again would burden the source."""

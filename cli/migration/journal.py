@@ -79,13 +79,20 @@ class Journal:
 
     def batches(self, *, except_terms: Collection[str] = ()) -> Iterator[list[Entry]]:
         """Iterate over the entries that exist now. They may be changed meanwhile."""
+        return self._select(f"term NOT IN ({_marks(except_terms)})", *except_terms)
+
+    def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
+        """Like `batches`, for the entries that this run has not put again."""
+        return self._select("run < ?", self._run)
+
+    def _select(self, condition: str, *parameters: object) -> Iterator[list[Entry]]:
         (last,) = self._database.execute("SELECT max(rowid) FROM copies").fetchone()
         query = (
             f"SELECT *, rowid FROM copies WHERE rowid > ? AND rowid <= ? "
-            f"AND term NOT IN ({_marks(except_terms)}) ORDER BY rowid LIMIT {_ROWS_AT_ONCE}"
+            f"AND {condition} ORDER BY rowid LIMIT {_ROWS_AT_ONCE}"
         )
         position = 0
-        while rows := self._database.execute(query, (position, last, *except_terms)).fetchall():
+        while rows := self._database.execute(query, (position, last, *parameters)).fetchall():
             position = rows[-1][-1]
             yield list(map(_entry, rows))
 
@@ -95,11 +102,6 @@ class Journal:
         with self._database:
             self._database.executemany("DELETE FROM copies WHERE key = ?", zip(keys))
         self._database.execute("PRAGMA synchronous = NORMAL")
-
-    def remove_earlier_runs(self) -> None:
-        """Remove the entries that this run has not put again."""
-        with self._database:
-            self._database.execute("DELETE FROM copies WHERE run < ?", (self._run,))
 
     def clear(self) -> None:
         with self._database:

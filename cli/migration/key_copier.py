@@ -2,23 +2,27 @@
 
 For such a key, the first rule that applies decides:
 
-1. The journal says that this value has arrived. Whatever the target has now is at least as new, and stays.
-2. With `--replace`, the key is overwritten.
+1. The journal says that this value has arrived, and the target still has it.
+2. With `--replace`, the key is overwritten, unless a move finds that only the target has changed it.
 3. The values are equal.
 4. The target still has an earlier copy of ours, which is updated.
 5. Otherwise, the key is a conflict, and both sides keep their values.
+
+A value that has changed on the target need not derive from our copy: the target may have been flushed
+between two runs. So it never makes the source's value obsolete.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.conflicts import hash_tag
-from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint
+from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint, payload_digest
 from shoal.cli.migration.journal import Entry, Journal
 from shoal.cli.migration.key_writer import KeyWriter, read_fingerprint
 from shoal.cli.migration.large_values import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader, stage
@@ -30,12 +34,29 @@ from shoal.cli.network.client import Client, Command
 from shoal.cli.tasks import with_grace_period
 
 _STAGING_ATTEMPTS = 3
+_ORPHANS_NAMED = 10
 GRACE_SECONDS = 3.0
 """After Ctrl-C, a batch gets this long to arrive and be recorded."""
 
 
 class _NeedsDumpError(CliError):
     """A large value cannot be copied in chunks. The text says why."""
+
+
+@dataclass(slots=True)
+class Orphans:
+    """The keys that have vanished from the source since their copy, other than by expiring.
+
+    They stay on the target, because they may be the only copies, as after an eviction or another import.
+    """
+
+    total: int = 0
+    examples: list[bytes] = field(default_factory=list)
+
+    def add(self, key: bytes) -> None:
+        self.total += 1
+        if len(self.examples) < _ORPHANS_NAMED:
+            self.examples.append(key)
 
 
 class KeyCopier:
@@ -61,6 +82,7 @@ class KeyCopier:
         self._moves = moves
         self._writer = KeyWriter(source, target, journal)
         self.conflicts: set[bytes] = set()
+        self.orphans = Orphans()
 
     async def copy(self, keys: Sequence[bytes], progress: ProgressDisplay | None = None) -> None:
         # SCAN may return a key twice.
@@ -77,9 +99,10 @@ class KeyCopier:
     async def _copy_batch(self, keys: Sequence[bytes]) -> int:
         """Copy keys as DUMP payloads, and return the size of those."""
         values = await self._source.dump(keys)
-        self._journal.remove(set(keys) - {value.key for value in values})
         present = await self._find_present(keys)
         entries = self._journal.find(list(present))
+        self._forget(set(keys) - {value.key for value in values}, entries)
+        intact = await self._find_intact(values, entries)
         absent: list[Value] = []
         replaced: list[Value] = []
         doubtful: list[Value] = []
@@ -88,7 +111,7 @@ class KeyCopier:
             entry = entries.get(value.key)
             if value.key not in present:
                 absent.append(value)
-            elif entry and self._has_arrived(value, entry):
+            elif entry and value.key in intact:
                 arrived.append(entry)
             elif self._may_replace(value, entry):
                 replaced.append(value)
@@ -105,14 +128,37 @@ class KeyCopier:
         results = await self._target.call({key: [(b"EXISTS", key)] for key in keys})
         return {key for key, (reply,) in results.items() if reply == 1}
 
+    def _forget(self, gone: set[bytes], copies: Mapping[bytes, Entry]) -> None:
+        """Remove the entries of keys that the source no longer has, and note those with `copies`."""
+        now_ms = self._source.now_ms() + self._source.tolerance_ms
+        for key in sorted(gone & copies.keys()):
+            if not 0 < copies[key].source.expiry_ms <= now_ms:
+                self.orphans.add(key)
+        self._journal.remove(gone)
+
+    async def _find_intact(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
+        """Return the keys that have arrived, and whose values have since changed on neither side."""
+        requests: dict[bytes, list[Command]] = {}
+        for value in values:
+            if value.key in entries and self._has_arrived(value, entries[value.key]):
+                requests[value.key] = [(b"DUMP", value.key)]
+        return {
+            key
+            for key, (payload,) in (await self._target.call(requests)).items()
+            if isinstance(payload, bytes) and payload_digest(payload) == entries[key].target.digest
+        }
+
     def _has_arrived(self, value: Value, entry: Entry) -> bool:
         is_confirmed = entry.term in self._target.terms.values()
         return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
 
     def _may_replace(self, value: Value, entry: Entry | None) -> bool:
-        """Whether `--replace` applies. It spares a value that a client has written since we sent ours."""
-        is_newer = entry and entry.is_created and self._source.is_same(entry.source, value.fingerprint)
-        return self._replace and not is_newer
+        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours."""
+        if entry and self._moves:
+            was_created = entry.is_created and self._source.is_same(entry.source, value.fingerprint)
+            if was_created or self._has_arrived(value, entry):
+                return False
+        return self._replace
 
     async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
         """Record the keys that are equal on both sides, and return those that differ."""
@@ -207,9 +253,7 @@ class KeyCopier:
         entries = self._journal.find([key])
         entry = entries.get(key)
         terms = self._target.terms
-        if entry and self._has_arrived(value, entry):
-            self._journal.put([entry])
-        elif self._may_replace(value, entry):
+        if self._may_replace(value, entry):
             await self._writer.write([await stage_value()], replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
             await self._copy_expiries([value], entries)

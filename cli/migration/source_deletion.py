@@ -29,6 +29,8 @@ for index, key in ipairs(KEYS) do
         local is_same = redis.sha1hex(string.sub(payload, 1, -{FOOTER_BYTES + 1})) == ARGV[2 * index + 2]
             and math.abs(expiry - tonumber(ARGV[2 * index + 3])) <= tolerance
         table.insert(is_same and unchanged or changed, key)
+    else
+        table.insert(changed, key)
     end
 end
 for _, key in ipairs(unchanged) do
@@ -39,7 +41,7 @@ return changed
 
 
 async def delete_unchanged(source: Source, entries: Sequence[Entry]) -> list[Entry]:
-    """Delete one batch, and return the entries of the keys that have changed.
+    """Delete one batch, and return the entries of the keys that have changed or are gone.
 
     Raises ReplyError if the source allows no safe way to delete.
     """
@@ -86,7 +88,7 @@ async def _delete_watched(source: Source, entries: Sequence[Entry], command: str
 
 
 async def compare_with_source(source: Source, entries: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
-    """Return the entries whose keys are unchanged, and those whose keys have changed but still exist."""
+    """Return the entries whose keys are unchanged, and those whose keys have changed or are gone."""
     values = await source.dump([entry.key for entry in entries if not entry.source.is_chunked])
     current = {value.key: value.fingerprint for value in values}
     unchanged: list[Entry] = []
@@ -94,7 +96,6 @@ async def compare_with_source(source: Source, entries: Sequence[Entry]) -> tuple
     for entry in entries:
         if entry.source.is_chunked and await source.read_expiry(entry.key) is not None:
             current[entry.key] = await source.read_in_chunks(entry.key)
-        if entry.key in current:
-            is_same = source.is_same(entry.source, current[entry.key])
-            (unchanged if is_same else changed).append(entry)
+        is_same = entry.key in current and source.is_same(entry.source, current[entry.key])
+        (unchanged if is_same else changed).append(entry)
     return unchanged, changed

@@ -193,14 +193,41 @@ def test_a_server_that_was_not_recognized_by_its_run_id_is_not_moved_into_itself
 
 
 @pytest.mark.parametrize("options", [(), ("--replace",), ("--copy",)])
-def test_a_resumed_import_keeps_the_newer_value_of_either_side(scene, options, journals):
+def test_a_resumed_import_destroys_no_value_of_either_side(scene, options, journals):
     scene.before("confirm", kill)
     scene.run_until_killed(*options)
     scene.source("SET", "key:0", "ours")
     scene.target("SET", "key:1", "theirs")
     report = scene.run(*options, first=scene.cluster.nodes[1])
-    assert (report["conflicts"], report["imported_keys"]) == ([], len(KEYS))
+    assert (report["conflicts"], report["imported_keys"]) == (["key:1"], len(KEYS) - 1)
     assert scene.values()[:3] == ["ours", "theirs", "old"]
+    assert scene.source("GET", "key:1") == "old"
+    assert not list(journals.iterdir())
+
+
+@pytest.mark.parametrize("value", ["small", "large" * 1000], ids=["small", "large"])
+def test_a_journal_does_not_keep_a_copy_from_replacing_a_key(scene, small_limits, value):
+    scene.source("SET", "key:0", value)
+    scene.before("confirm", kill)
+    scene.run_until_killed("--copy")
+    scene.cluster.ask(scene.owner("key:0"), "FLUSHALL")
+    scene.target("INCR", "key:0")
+    scene.run("--copy", "--replace")
+    assert scene.target("GET", "key:0") == value
+
+
+@pytest.mark.parametrize("rules", ["+eval", "-eval"])
+def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules, journals):
+    def delete():
+        scene.source("DEL", "key:1", "key:2")
+        scene.target("DEL", "key:2")  # as if it had expired on both sides
+
+    scene.forbid(rules)
+    scene.before("confirm", kill)
+    scene.run_until_killed()
+    scene.source("RENAME", "key:0", "renamed")
+    scene.before("delete_copied", delete)
+    assert scene.run()["warnings"][-1].endswith("since the copy, such as key:0, key:1.")
     assert not list(journals.iterdir())
 
 
@@ -212,13 +239,14 @@ def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):
     assert (scene.run()["conflicts"], set(scene.values())) == ([], {"new"})
 
 
-def test_ctrl_c_lets_the_current_batch_finish(scene):
+def test_ctrl_c_lets_the_current_batch_finish(scene, journals):
     scene.after("RESTORE", lambda: signal.raise_signal(signal.SIGINT))
     with pytest.raises(BaseExceptionGroup) as caught:
         scene.run()
     assert caught.group_contains(KeyboardInterrupt)
-    scene.target("SET", "key:0", "theirs")
-    assert scene.run()["conflicts"] == []
+    with open_journal(*journals.iterdir()) as journal:
+        (entries,) = journal.batches()
+    assert [bool(entry.term) for entry in entries] == [True] * len(KEYS)
 
 
 def test_a_key_that_is_created_anew_after_its_move_does_not_replace_the_moved_value(scene):
