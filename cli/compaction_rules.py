@@ -6,7 +6,9 @@ So the missing rules are created after the keys are copied.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import shlex
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
@@ -51,6 +53,18 @@ async def read_rules(link: Client) -> list[Rule]:
             rules += _rules_in(key, info)
         if cursor == b"0":
             return rules
+
+
+@contextmanager
+def printed_if_interrupted(rules: Iterable[Rule], printer: Printer) -> Iterator[None]:
+    """Print the rules if the block fails. The source forgets one when MIGRATE has moved one of its keys."""
+    try:
+        yield
+    except BaseException:
+        for rule in rules:
+            words = [text_of(word) if isinstance(word, bytes) else str(word) for word in rule.command()]
+            printer.warning(f"After the import is complete, send: {shlex.join(words)}")
+        raise
 
 
 def linked_keys(rules: Iterable[Rule]) -> list[list[bytes]]:

@@ -10,13 +10,14 @@ from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryFile
 
-from shoal.cli.compaction_rules import RuleCopier, linked_keys, read_rules
+from shoal.cli.compaction_rules import RuleCopier, linked_keys, printed_if_interrupted, read_rules
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
 from shoal.cli.local.state import default_root
 from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
+from shoal.cli.migration.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
 from shoal.cli.migration.importer import TARGET_IS_FULL, Importer, Transfer
 from shoal.cli.migration.journal import open_journal
 from shoal.cli.migration.key_copier import KeyCopier, Orphans
@@ -89,8 +90,8 @@ async def run_import(
             if each.source in indexed:
                 await _select(cluster, link, each)
                 await indexes.copy_from_server(link, source_credentials, each.target)
-        source_id = info.get("run_id", str(source))
-        outcome = await _import_keys(cluster, link, source_id, transfers, rules, printer, options, copy=copy)
+        send = _migrate_keys if await needs_migrate(link, cluster, copy=copy) else _import_keys
+        outcome = await send(cluster, link, transfers, rules, printer, options, copy=copy)
         sizes = keys_by_database(await _read_info(link))
     left = sum(sizes.pop(each.source, 0) for each in transfers)
     tally = outcome.tally
@@ -183,7 +184,6 @@ async def _select(cluster: Cluster, link: Client, transfer: Transfer) -> None:
 async def _import_keys(
     cluster: Cluster,
     link: Client,
-    source_id: str,
     transfers: Sequence[Transfer],
     rules: RuleCopier,
     printer: Printer,
@@ -198,6 +198,7 @@ async def _import_keys(
     if options.replace or not copy:
         for each in transfers:
             await _refuse_shared_keyspace(link, target, each)
+    source_id = (await _read_info(link)).get("run_id", str(link.address))
     folder = _journal_folder(printer)
     with open_arrivals(target) as arrivals, ExitStack() as journals:
         importers = []
@@ -209,8 +210,7 @@ async def _import_keys(
                 source, target, journal, printer, import_id=import_id, replace=options.replace, moves=not copy
             )
             importers.append(Importer(each, source, target, journal, copier, arrivals))
-            into = f" into DB {each.target}" if each.target != each.source else ""
-            printer.line(f"*** Importing {each.keys} keys from DB {each.source}{into}")
+            _announce(each, printer)
             if not journal.is_empty:
                 printer.line(f"Resuming the import that {path} records.")
         try:
@@ -219,6 +219,47 @@ async def _import_keys(
             return await _finish(importers, arrivals, printer, copy=copy)
         except CliError as problem:
             raise CliError(str(problem), [*problem.details, _RESUME]) from problem
+
+
+async def _migrate_keys(
+    cluster: Cluster,
+    link: Client,
+    transfers: Sequence[Transfer],
+    rules: RuleCopier,
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    copy: bool,
+) -> Outcome:
+    """Like `_import_keys`, but the source sends the keys itself."""
+    printer.line(f"Using MIGRATE. To carry the keys itself, the tool needs {NEEDED_COMMANDS}.")
+    for each in transfers:
+        _announce(each, printer)
+    why_kept = ""
+    if not copy and await may_evict(cluster):
+        copy = True
+        why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
+    target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
+    title = "Copying" if copy else "Moving"
+    with open_arrivals(target) as arrivals, progress_for(printer, title) as progress:
+        importer = DirectImporter(link, target, arrivals, options, copy=copy)
+        progress.begin(0, sum(each.keys for each in transfers))
+        try:
+            await arrivals.begin()
+            for each in transfers:
+                await link.select(each.source)
+                found = await read_rules(link)
+                with printed_if_interrupted(() if copy else found, printer):
+                    conflicts = await importer.send(each.target, progress)
+                    await rules.copy(found, conflicts)
+            return Outcome(await arrivals.count(), importer.conflicts, why_kept)
+        except CliError as problem:
+            raise CliError(str(problem), [*problem.details, _RESUME]) from problem
+
+
+def _announce(transfer: Transfer, printer: Printer) -> None:
+    into = f" into DB {transfer.target}" if transfer.target != transfer.source else ""
+    printer.line(f"*** Importing {transfer.keys} keys from DB {transfer.source}{into}")
 
 
 async def _refuse_shared_keyspace(link: Client, target: Target, transfer: Transfer) -> None:

@@ -8,6 +8,7 @@
 - importer.py: the steps of `shoal import`. key_copier.py decides about each key, and key_writer.py writes it.
 - source_keys.py, source_deletion.py, target.py, large_values.py: the two ends of an import.
 - journal.py, fingerprints.py: what an import has copied.
+- direct_import.py: an import with MIGRATE, for users with few permissions.
 - capacity.py, room.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
 - other_tools.py: concurrent moves by other tools.
 - progress.py: the progress display.

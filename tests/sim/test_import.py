@@ -55,6 +55,7 @@ class Scene:
         monkeypatch.setattr(import_keys, "_refuse_cluster_as_source", AsyncMock())
         cluster.network.cut([self.node.host], [node.host for node in cluster.nodes])
         self.source("MSET", *(word for key in KEYS for word in (key, "old")))
+        self.forbid("-migrate")
         self.pipelines = []
         """What the tool has sent to the source."""
         self._monkeypatch = monkeypatch

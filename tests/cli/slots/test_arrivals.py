@@ -7,11 +7,14 @@ from collections.abc import Callable, Iterator
 import pytest
 import trio
 
-from shoal.cli.migration import importer, key_copier
+from shoal.cli.migration import direct_import, importer, key_copier
 from shoal.cli.migration.arrivals import Arrivals
+from shoal.cli.migration.key_mover import migrate_command
 from shoal.cli.migration.value_comparison import compare_values
+from shoal.cli.network.addresses import Address
 from tests.cli.conftest import Outcome, client, shoal
 from tests.peers import REDIS7_SERVER, needs
+from tests.ports import HOST
 from tests.processes.nodes import Node, running_cluster, running_node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -201,7 +204,7 @@ def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
     assert "evicted 1 other key" in done.out
 
 
-@pytest.mark.parametrize("lacking", ["-eval -watch", "-eval -multi", "-del -unlink"])
+@pytest.mark.parametrize("lacking", ["-eval -watch", "-eval -multi", "-del -unlink", "-dump"])
 def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacking):
     source.ask("SET", "key", 1)
     source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", *lacking.split())
@@ -210,7 +213,10 @@ def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacki
     assert (done.status, "keeps 1 key" in done.out, sizes(source, target)) == (0, True, [1, 1])
 
 
-@pytest.mark.parametrize("rules", ["+info +scan +dump +pttl +del +@transaction", "+@all -del"])
+@pytest.mark.parametrize(
+    "rules",
+    ["+info +scan +dump +pttl +del +@transaction", "+@all -del", "+info +scan +migrate", "+info +@keyspace"],
+)
 def test_a_move_needs_only_one_way_to_delete(source, target, rules):
     source.ask("SET", "key", 1)
     source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", *rules.split())
@@ -225,6 +231,15 @@ def test_the_source_keeps_the_keys_that_a_cache_does_not_confirm(source, target)
     limit(target, "10mb")
     done = move(source, target, "--user", "mover", "-a", "secret")
     assert ("refuses EXISTS" in done.out, sizes(source, target)) == (True, [1, 1])
+
+
+def test_a_move_into_a_target_without_a_limit_needs_no_confirmation(source, target):
+    source.ask("MSET", "new", 1, "equal", 1, "other", 1)
+    target.ask("MSET", "equal", 1, "other", 2)
+    target.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-exists")
+    done = move(source, target, "--user", "mover", "-a", "secret", "--json")
+    assert done.document["conflicts"] == source.ask("KEYS", "*") == ["other"]
+    assert target.ask("MGET", "new", "equal", "other") == ["1", "1", "2"]
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
@@ -254,9 +269,25 @@ def test_a_server_is_not_moved_into_itself(source):
     assert sizes(source) == [1]
 
 
+@pytest.mark.parametrize("is_itself", [True, False])
+def test_no_key_leaves_if_migrate_finds_another_server_at_the_address(
+    source, target, shards, monkeypatch, is_itself
+):
+    def lead_astray(address, *arguments):
+        return migrate_command(Address(HOST, (source if is_itself else shards[0]).port), *arguments)
+
+    source.ask("SET", "b", 1)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-dump")
+    monkeypatch.setattr(direct_import, "migrate_command", lead_astray)
+    timeout = ("--timeout", "200") if is_itself else ()  # a server does not answer its own MIGRATE
+    done = move(source, target, "--replace", "--from-user", "mover", "--from-pass", "secret", *timeout)
+    assert "does not reach the target" in done.err
+    assert sizes(source, target) == [1, 0]
+
+
 def test_a_user_who_cannot_read_is_told_what_an_import_needs(source, target):
     source.ask("SET", "key", 1)
-    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+info", "+scan", "+migrate")
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+info", "+scan")
     done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
     assert (done.status, "needs INFO, SCAN, DUMP and PTTL" in done.err) == (1, True)
     assert sizes(source, target) == [1, 0]

@@ -1,0 +1,183 @@
+"""Import with MIGRATE, for a user who may run that, but not what carrying the keys through the tool needs.
+
+The source must then reach the target. MIGRATE deletes a key as soon as the target has accepted it, so it
+never moves keys into a target that evicts.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Sequence
+
+import trio
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.arrivals import Arrivals, Sent
+from shoal.cli.migration.batches import BatchSize
+from shoal.cli.migration.capacity import read_memory
+from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
+from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.source_keys import Scan, by_owner
+from shoal.cli.migration.target import Target, read_info
+from shoal.cli.migration.value_comparison import find_differing
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Command
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.discovery import Cluster
+
+NEEDED_COMMANDS = "DUMP, PTTL, EVAL and DEL on the source, and EXISTS on the target"
+_ROUTE_TIMEOUT_MS = 2000
+"""A source that has no route to the target serves nobody for this long."""
+
+
+async def needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> bool:
+    """Whether only MIGRATE can do the import. The commands are tried on a key that does not exist."""
+    key = b"shoal-import:" + secrets.token_hex(8).encode()
+    seed = cluster.seed
+    if not await _allows(source, ("MIGRATE", seed.host, seed.port, key, 0, 1)):
+        return False
+    if not await _allows(source, ("DUMP", key), ("PTTL", key)):
+        return True
+    if copy or await may_evict(cluster):
+        return False
+    has_script = await _allows(source, ("EVAL", "return 1", 0))
+    can_compare = has_script or await _allows(source, ("WATCH", key), ("MULTI",), ("EXEC",))
+    can_delete = await _allows(source, ("UNLINK", key)) or await _allows(source, ("DEL", key))
+    can_confirm = await _allows(cluster.connection(cluster.view.primaries[0].id), ("EXISTS", key))
+    return not (can_compare and can_delete and can_confirm)
+
+
+async def _allows(link: Client, *commands: Command) -> bool:
+    """Whether the server has these commands, and the user may run them on some keys."""
+    errors = [str(reply) for reply in await link.call_many(commands) if isinstance(reply, ReplyError)]
+    return not any("permissions to run" in error or "unknown command" in error for error in errors)
+
+
+async def may_evict(cluster: Cluster) -> bool:
+    """Whether any primary is a cache, or refuses to say."""
+    try:
+        memories = [await read_memory(cluster.connection(node.id)) for node in cluster.view.primaries]
+    except ReplyError:
+        return True
+    return any(memory.evicts for memory in memories)
+
+
+class DirectImporter:
+    """Tells the source to send its keys. `conflicts` lists those with another value on the target."""
+
+    def __init__(
+        self, source: Client, target: Target, arrivals: Arrivals, options: MigrateOptions, *, copy: bool
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._cluster = target.cluster
+        self._arrivals = arrivals
+        self._options = options
+        self._copy = copy
+        self._batch = BatchSize(options.batch_keys)
+        self._reached: set[Address] = set()
+        self._database = 0
+        self.conflicts: list[bytes] = []
+
+    async def send(self, database: int, progress: ProgressDisplay) -> set[bytes]:
+        """Send the source's selected database into `database`, and return its conflicts."""
+        self._database = database
+        await self._target.select(database)
+        owners = self._cluster.key_owners()
+        conflicts: set[bytes] = set()
+        async for keys in Scan(self._source):
+            if not self._copy and await may_evict(self._cluster):
+                raise CliError("the target has become a cache that evicts, so the import has stopped")
+            for owner, names in by_owner(keys, owners).items():
+                conflicts |= await self._send_to(owner, names)
+                progress.keys(len(names))
+        self.conflicts += sorted(conflicts)
+        return conflicts
+
+    async def _send_to(self, owner: str, keys: Sequence[bytes]) -> set[bytes]:
+        existing = await self._read_expiries(keys)
+        waiting = [each.key for each in existing]
+        conflicts: set[bytes] = set()
+        while waiting:
+            is_reached = self._cluster.key_connection(owner).address in self._reached
+            batch = waiting[: self._batch.keys if is_reached else 1]
+            del waiting[: len(batch)]
+            is_copied = not is_reached and await self._check_route(owner, batch[0])
+            conflicts |= await self._send_batch(owner, batch, replace=self._options.replace or is_copied)
+        self._arrivals.add(self._database, [each for each in existing if each.key not in conflicts])
+        return conflicts
+
+    async def _read_expiries(self, keys: Sequence[bytes]) -> list[Sent]:
+        """Return the keys that still exist, with their expiries if the source tells them."""
+        now_ms = int(time.time() * 1000)
+        ttls = await self._source.call_many([("PTTL", key) for key in keys])
+        return [
+            Sent(key, now_ms + ttl if isinstance(ttl, int) and ttl >= 0 else 0)
+            for key, ttl in zip(keys, ttls, strict=True)
+            if ttl != -2
+        ]
+
+    async def _check_route(self, owner: str, key: bytes) -> bool:
+        """Copy one key, and see that the target notices. Returns whether the key was new there.
+
+        On the source's machine, the target's address may lead to another server, or to the source itself.
+        """
+        node = self._cluster.connection(owner)
+        address = self._cluster.key_connection(owner).address
+        before = await _restore_statistics(node)
+        timeout_ms = min(self._options.timeout_ms, _ROUTE_TIMEOUT_MS)
+        command = self._command(owner, [key], timeout_ms, ["COPY"])
+        (reply,) = await self._source.call_many([command], timeout=self._target.timeout)
+        if reply == b"NOKEY":
+            return False
+        is_unanswered = isinstance(reply, ReplyError) and reply.code == "IOERR"
+        if not (is_busy(reply) or is_unanswered):
+            self._check(reply)
+        if before is not None and before == await _restore_statistics(node):
+            raise CliError(
+                f"{self._source.address} does not reach the target at {address}; "
+                f"for the tool to carry the keys, allow {NEEDED_COMMANDS}"
+            )
+        self._reached.add(address)
+        return reply == b"OK"
+
+    async def _send_batch(self, owner: str, keys: Sequence[bytes], *, replace: bool) -> set[bytes]:
+        """Send keys, and return the conflicts. After BUSYKEY, the batch is retried key by key."""
+        started = trio.current_time()
+        (reply,) = await self._migrate(owner, [keys], replace=replace)
+        self._batch.adapt(len(keys), trio.current_time() - started)
+        if not is_busy(reply):
+            self._check(reply)
+            return set()
+        replies = await self._migrate(owner, [[key] for key in keys], replace=False)
+        self._check(*(reply for reply in replies if not is_busy(reply)))
+        busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
+        differing = set(await find_differing(self._source, self._cluster.key_connection(owner), busy))
+        equal = [key for key in busy if key not in differing]
+        if equal and not self._copy:
+            self._check(*await self._migrate(owner, [equal], replace=True))
+        return differing
+
+    async def _migrate(self, owner: str, batches: Sequence[Sequence[bytes]], *, replace: bool) -> list[Reply]:
+        flags = ["COPY"] if self._copy else []
+        if replace:
+            flags.append("REPLACE")
+        timeout_ms = self._options.timeout_ms
+        commands = [self._command(owner, keys, timeout_ms, flags) for keys in batches]
+        return await self._source.call_many(commands, timeout=CALL_TIMEOUT + len(batches) * timeout_ms / 1000)
+
+    def _command(self, owner: str, keys: Sequence[bytes], timeout_ms: int, flags: Sequence[str]) -> Command:
+        address = self._cluster.key_connection(owner).address
+        return migrate_command(address, keys, timeout_ms, flags, self._cluster.credentials, self._database)
+
+    def _check(self, *replies: Reply) -> None:
+        for reply in replies:
+            if isinstance(reply, ReplyError):
+                raise ReplyError(f"{self._source.address} replied with error: {reply}")
+
+
+async def _restore_statistics(node: Client) -> list[str] | None:
+    """Return the statistics of the commands that MIGRATE sends, or None if the server keeps none."""
+    info = await read_info(node, "commandstats")
+    return [text for name, text in info.items() if name.startswith("cmdstat_restore")] if info else None
