@@ -21,7 +21,7 @@ from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
 from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.plain_links import PlainLinks
-from shoal.node.runtime.network.sockets import Sockets
+from shoal.node.runtime.network.sockets import ListeningFailed, Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.node import CRON_SECONDS, RESTING_CRON_SECONDS, NodeRuntime
 from shoal.node.runtime.process.log import Log
@@ -79,6 +79,27 @@ class ClusterNodeRuntime(NodeRuntime):
         self.migration_driver = MigrationDriver(
             self.server, self.finish_turn, self.nursery, certificates, self.append_only.appender
         )
+        assert self.server.cluster is not None
+        self.server.cluster.topology_watchers.append(lambda: self._update_plain_ports(machine))
+        self._update_plain_ports(machine)
+
+    def _update_plain_ports(self, machine: ClusterMachine) -> None:
+        """Close the plain ports while this node has left its cluster, and reopen them afterwards.
+
+        A DNS name of the cluster may still lead here. A client that is refused tries the name's next address.
+        """
+        should_serve = not (machine.view.was_reset and machine.is_outside)
+        if should_serve == self.listeners.serves_plain_clients:
+            return
+        self.listeners.serves_plain_clients = should_serve
+        try:
+            self.listeners.rebind()
+        except ListeningFailed as error:
+            self.log.warning(str(error))
+        if not should_serve:
+            for session in self.server.sessions.values():
+                if session.is_on_plain_port:
+                    self.server.context.drop(session)
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""

@@ -31,6 +31,8 @@ class ClientListeners:
     def __init__(self, reactor: Reactor, sockets: Sockets, tls_clients: TlsClients) -> None:
         self._reactor, self._tls_clients = reactor, tls_clients
         self._config = config = reactor.server.config
+        self.serves_plain_clients = True
+        """If not, `rebind` closes the plain ports."""
         self._ports: dict[str, _Port] = {}
         """By the attribute of the directive that has the number."""
         for name, listening, start_accepting in (
@@ -47,7 +49,7 @@ class ClientListeners:
     def rebind(self) -> None:
         """Listen on the configured addresses, or raise ListeningFailed and keep the old ones."""
         config = self._config
-        moves = [(port, unshared_port(config, name)) for name, port in self._ports.items()]
+        moves = [(port, self._wanted_port(name)) for name, port in self._ports.items()]
         wanted = {number for _, number in moves if number}
         moves.sort(key=lambda move: move[0].number not in wanted)  # one may have to give up its number first
         with ExitStack() as undo:
@@ -56,6 +58,11 @@ class ClientListeners:
                 port.move(config.bind, number)
                 undo.callback(port.move, *before)
             undo.pop_all()
+
+    def _wanted_port(self, name: str) -> int:
+        if name in ("cluster_plain_port", "cluster_plain_tls_port") and not self.serves_plain_clients:
+            return 0
+        return unshared_port(self._config, name)
 
     def apply_keepalive(self) -> None:
         for port in self._ports.values():
