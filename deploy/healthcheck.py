@@ -1,7 +1,7 @@
 #!/opt/shoal/bin/python3 -IS
 """Health check for containers. The exit status says whether a node replies or a cluster serves.
 
-    shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own)
+    shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own nodes)
     shoal-health --cluster HOST:PORT...      0 if the cluster serves, and its running replicas can take over
     shoal-health --ready HOST:METRICS-PORT   0 if the node's /ready probe succeeds
 
@@ -25,18 +25,40 @@ def main(arguments: list[str]) -> int:
         return 0 if is_ready(arguments[1:]) else 1
     if arguments[:1] == ["--ready"]:
         return 0 if passes_probe(*arguments[1:]) else 1
-    return 0 if is_alive(*arguments or [own_address()]) else 1
+    if arguments:
+        return 0 if is_alive(*arguments) else 1
+    return 0 if are_healthy(own_addresses()) else 1
 
 
-def own_address(title_file: str = "/proc/1/cmdline") -> str:
-    """The loopback address with the port in the server's process title, such as `shoal-server *:6380`."""
+def own_addresses(processes: str = "/proc") -> list[str]:
+    """Return the address of the container's server, or those of all nodes that `shoal up` has started."""
+    if address := address_in_title(f"{processes}/1/cmdline"):
+        return [address]
+    title_files = [f"{processes}/{name}/cmdline" for name in os.listdir(processes) if name.isdigit()]
+    addresses = sorted({address for address in map(address_in_title, title_files) if address})
+    if not addresses or DEFAULT_ADDRESS in addresses:  # any others may be temporary ones of `shoal restore`
+        return [DEFAULT_ADDRESS]
+    return addresses
+
+
+def address_in_title(title_file: str) -> str | None:
+    """Return the loopback address with the port in a process title, such as `shoal-server *:6380`."""
     try:
         with open(title_file, errors="replace") as file:
             program, address = file.read().partition("\0")[0].split()[:2]
         port = int(address.rpartition(":")[2])
     except (OSError, ValueError):
-        return DEFAULT_ADDRESS
-    return f"127.0.0.1:{port}" if program.endswith("shoal-server") else DEFAULT_ADDRESS
+        return None
+    return f"127.0.0.1:{port}" if program.endswith("shoal-server") else None
+
+
+def are_healthy(addresses: list[str]) -> bool:
+    """Whether all nodes reply. Several nodes are a whole cluster, so they must also serve."""
+    if not all(map(is_alive, addresses)):
+        return False
+    if len(addresses) == 1:
+        return True
+    return all(b"cluster_state:fail" not in exchange(address, ["CLUSTER", "INFO"]) for address in addresses)
 
 
 def is_alive(address: str) -> bool:

@@ -84,7 +84,7 @@ def test_the_entry_point_becomes_a_server_on_a_free_port(
                 ["redis-cli", "-p", port, "CONFIG", "GET", "protected-mode"], text=True
             )
             assert reply.split() == ["protected-mode", protected]
-            own_address = runpy.run_path(str(DEPLOY / "healthcheck.py"))["own_address"]
-            assert own_address(f"/proc/{server.pid}/cmdline") == f"127.0.0.1:{port}"
+            address_in_title = runpy.run_path(str(DEPLOY / "healthcheck.py"))["address_in_title"]
+            assert address_in_title(f"/proc/{server.pid}/cmdline") == f"127.0.0.1:{port}"
         finally:
             server.kill()
