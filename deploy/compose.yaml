@@ -1,12 +1,15 @@
-# A cluster of six nodes: three primaries and a replica of each.
+# A cluster of six nodes: three primaries and a replica of each. The guide is docs/guides/compose.md.
 #
-#     docker compose -f deploy/compose.yaml up --detach --wait
-#     docker compose -f deploy/compose.yaml exec cluster shoal info node-0:7000
+#     docker compose -f deploy/compose.yaml up --build --detach --wait
 #
-# Clients in containers connect to node-0:7000, clients on this machine to 127.0.0.1:7000. Clients must also
-# reach the addresses that the nodes announce. By default these are the containers' own, which a Linux host
-# can reach. For Docker Desktop, rootless engines and clients on other machines, set SHOAL_HOST.
-# See deploy/README.md for details.
+# Clients on this machine connect to 127.0.0.1:7000, and clients in containers to node-0:7000.
+# Optional settings, in .env beside this file:
+#
+#     SHOAL_PASSWORD=a-long-secret
+#     SHOAL_PORT_PREFIX=710         publishes ports 7100 to 7105
+#     SHOAL_HOST=192.0.2.7          publishes them on this address, for other machines
+#     COMPOSE_PROFILES=extra        starts two empty nodes, for a fourth shard
+#     COMPOSE_PROJECT_NAME=other    makes a separate cluster, with its own volumes
 name: shoal
 
 # Only node-0 builds the image, because parallel builds of one tag can fail.
@@ -14,13 +17,22 @@ x-image: &image
   image: shoal
   pull_policy: never
 
+x-login: &login
+  REDISCLI_AUTH: ${SHOAL_PASSWORD:-}
+
 x-node: &node
   <<: *image
   # Shared options are in the entry point. Each node's own options are in its command.
-  entrypoint: >-
-    shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
-    --repl-diskless-sync-delay 0 --metrics-port 9121
-    --cluster-announce-ip ${SHOAL_HOST:-''} --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
+  entrypoint: [
+    shoal-server, --bind, "*", --protected-mode, "no", --metrics-port, "9121",
+    --requirepass, "${SHOAL_PASSWORD:-}", --masterauth, "${SHOAL_PASSWORD:-}",
+    --cluster-enabled, "yes", --cluster-node-timeout, "5000", --repl-diskless-sync-delay, "0",
+    # A container keeps its name when it restarts, but not its address.
+    --cluster-resolve-hostnames, "yes",
+    # The published port leads to the external port, whose clients are redirected to published ports.
+    --cluster-external-port, "6390", --cluster-announce-client-ipv4, "${SHOAL_HOST:-127.0.0.1}",
+    --cluster-preferred-endpoint-type, "${SHOAL_ENDPOINT:-ip}",
+  ]
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -38,51 +50,77 @@ services:
   node-0:
     <<: *node
     build: {context: .., dockerfile: deploy/Containerfile}
-    command: [--port, "7000"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7000:7000", "${SHOAL_HOST:-127.0.0.1}:17000:17000"]
+    command: --port 7000 --cluster-announce-hostname node-0 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}0
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}0:6390"]
     volumes: ["data-0:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7000"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7000"]}
 
   node-1:
     <<: *node
-    command: [--port, "7001"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7001:7001", "${SHOAL_HOST:-127.0.0.1}:17001:17001"]
+    command: --port 7001 --cluster-announce-hostname node-1 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}1
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}1:6390"]
     volumes: ["data-1:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7001"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7001"]}
 
   node-2:
     <<: *node
-    command: [--port, "7002"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7002:7002", "${SHOAL_HOST:-127.0.0.1}:17002:17002"]
+    command: --port 7002 --cluster-announce-hostname node-2 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}2
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}2:6390"]
     volumes: ["data-2:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7002"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7002"]}
 
   node-3:
     <<: *node
-    command: [--port, "7003"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7003:7003", "${SHOAL_HOST:-127.0.0.1}:17003:17003"]
+    command: --port 7003 --cluster-announce-hostname node-3 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}3
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}3:6390"]
     volumes: ["data-3:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7003"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7003"]}
 
   node-4:
     <<: *node
-    command: [--port, "7004"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7004:7004", "${SHOAL_HOST:-127.0.0.1}:17004:17004"]
+    command: --port 7004 --cluster-announce-hostname node-4 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}4
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}4:6390"]
     volumes: ["data-4:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7004"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7004"]}
 
   node-5:
     <<: *node
-    command: [--port, "7005"]
-    ports: ["${SHOAL_HOST:-127.0.0.1}:7005:7005", "${SHOAL_HOST:-127.0.0.1}:17005:17005"]
+    command: --port 7005 --cluster-announce-hostname node-5 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}5
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}5:6390"]
     volumes: ["data-5:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7005"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7005"]}
+
+  # These two start empty, and `shoal add-node` joins them. For more nodes, copy one and its volume.
+  node-6:
+    <<: *node
+    profiles: [extra]
+    command: --port 7006 --cluster-announce-hostname node-6 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}6
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}6:6390"]
+    volumes: ["data-6:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7006"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7006"]}
+
+  node-7:
+    <<: *node
+    profiles: [extra]
+    command: --port 7007 --cluster-announce-hostname node-7 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}7
+    ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}7:6390"]
+    volumes: ["data-7:/data"]
+    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7007"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7007"]}
 
   # Runs at every start. Creates the cluster, or reconnects nodes whose addresses have changed.
   create:
     <<: *image
     entrypoint: [shoal, create, --if-needed, "--yes", --replicas, "1"]
     command: ["node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
+    environment: *login
     depends_on:
       node-0: {condition: service_healthy}
       node-1: {condition: service_healthy}
@@ -100,6 +138,7 @@ services:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
+    environment: {<<: *login, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
     tmpfs: [/data]
     stop_signal: SIGKILL
     depends_on:
@@ -136,3 +175,5 @@ volumes:
   data-3:
   data-4:
   data-5:
+  data-6:
+  data-7:

@@ -35,6 +35,7 @@ EXPORTER_DASHBOARD = (
 )
 
 KUBERNETES = ROOT / "kubernetes" / "bin"
+COMPOSE = ROOT / "compose"
 
 REDIS7_FILE = ROOT / "suite7" / "redis.conf"
 REDIS8_FILE = ROOT / "redis8" / "root" / "etc" / "redis" / "redis.conf"

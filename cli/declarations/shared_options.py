@@ -38,7 +38,7 @@ def add_login_options(parser: argparse.ArgumentParser) -> None:
         "-a",
         "--password",
         "--pass",
-        default=os.environ.get("REDISCLI_AUTH"),
+        default=os.environ.get("REDISCLI_AUTH") or None,  # Compose passes an unset variable as empty
         help="password of the nodes (default: the environment variable REDISCLI_AUTH)",
     )
     parser.add_argument("--user", help="user name that goes with the password")

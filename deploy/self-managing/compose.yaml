@@ -5,7 +5,7 @@
 #     docker compose -f deploy/self-managing/compose.yaml up --build --detach --wait
 #
 # With COMPOSE_PROFILES=host in .env, clients on this machine connect to redis://127.0.0.1:6379/1.
-# See docs/guides/compose.md for growing and shrinking.
+# SHOAL_PORT changes that port, and SHOAL_PASSWORD sets a password. See README.md for growing and shrinking.
 name: shoal-self-managing
 
 x-node: &node
@@ -18,6 +18,8 @@ x-node: &node
     --cluster-plain-port 6380 --cluster-whole-databases yes --cluster-databases 16
     --cluster-plain-split-transactions yes --cluster-require-full-coverage no
     --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
+  environment:
+    REDISCLI_AUTH: ${SHOAL_PASSWORD:-}
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
@@ -35,7 +37,8 @@ services:
     build: {context: ../.., dockerfile: deploy/Containerfile}
     deploy:
       replicas: ${SHOAL_NODES:-6}
-    entrypoint: [shoal-in-free-folder]
+    # Unlike the command, a list keeps any quotes and spaces in the password.
+    entrypoint: [shoal-in-free-folder, --requirepass, &password "${SHOAL_PASSWORD:-}", --masterauth, *password]
     volumes: ["data:/data"]
 
   # The containers of one service cannot share a published port, so one more node has it. As a witness, it
@@ -43,7 +46,7 @@ services:
   entry:
     <<: *node
     profiles: [host]
-    entrypoint: [shoal-server, --cluster-witness, "yes"]
+    entrypoint: [shoal-server, --cluster-witness, "yes", --requirepass, *password, --masterauth, *password]
     ports: ["127.0.0.1:${SHOAL_PORT:-6379}:6380"]
     volumes: ["entry:/data"]
     depends_on: [node]

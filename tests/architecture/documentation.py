@@ -58,6 +58,7 @@ FOREIGN = {
         "npm",
         "REDIS_URL",
         "COMPOSE_PROFILES",
+        "COMPOSE_PROJECT_NAME",
         "Type",
     ),
     *(member.name for member in signal.Signals),

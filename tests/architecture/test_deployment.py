@@ -24,6 +24,7 @@ from shoal.node.server.config.config_file import ConfigReader, ConfigText, check
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
 NODES = {f"node-{number}": 7000 + number for number in range(6)}
+EXTRA_NODES = {"node-6": 7006, "node-7": 7007}
 ADDRESSES = [f"{name}:{port}" for name, port in NODES.items()]
 
 
@@ -47,9 +48,10 @@ def command_of(service: dict[str, Any], **environment: str) -> CommandLine:
     def value(match: re.Match[str]) -> str:
         return environment.get(match[1], match[2])
 
-    entrypoint = re.sub(r"\$\{(\w+):-([^}]*)\}", value, service["entrypoint"]).replace("'", "").split(" ")
-    assert entrypoint[0] == "shoal-server"
-    return parse_command_line([*entrypoint[1:], *service["command"]])
+    words = [*service["entrypoint"], *service["command"].split()]
+    program, *arguments = (re.sub(r"\$\{(\w+):-([^}]*)\}", value, word) for word in words)
+    assert program == "shoal-server"
+    return parse_command_line(arguments)
 
 
 def config_from(text: str) -> Config:
@@ -59,25 +61,30 @@ def config_from(text: str) -> Config:
     return config
 
 
-@pytest.mark.parametrize(("name", "port"), NODES.items())
+@pytest.mark.parametrize(("name", "port"), (NODES | EXTRA_NODES).items())
 def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
     services: dict[str, Any], name: str, port: int
 ) -> None:
     service = services[name]
     config = config_from(command_of(service).directives)
     assert (config.port, config.cluster_enabled, config.protected_mode) == (port, True, False)
-    host = "${SHOAL_HOST:-127.0.0.1}"
-    assert service["ports"] == [f"{host}:{each}:{each}" for each in (port, port + 10000)]
+    published = "${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}" + name[-1]
+    assert service["ports"] == [f"{published}:{config.cluster_external_port}"]
+    assert (config.cluster_announce_hostname, config.cluster_announce_client_port) == (name, port)
+    assert service["environment"]["SHOAL_TARGET"] == f"127.0.0.1:{port}"
     assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
     assert service["volumes"] == [f"data-{port - 7000}:/data"]
 
 
-def test_nothing_is_announced_unless_asked_for(services: dict[str, Any]) -> None:
+def test_clients_are_sent_to_the_address_of_the_published_ports(services: dict[str, Any]) -> None:
     config = config_from(command_of(services["node-0"]).directives)
-    assert (config.cluster_announce_ip, config.cluster_preferred_endpoint_type) == ("", "ip")
+    assert (config.cluster_announce_client_ipv4, config.cluster_preferred_endpoint_type) == (
+        "127.0.0.1",
+        "ip",
+    )
     command = command_of(services["node-0"], SHOAL_HOST="192.0.2.7", SHOAL_ENDPOINT="unknown-endpoint")
     config = config_from(command.directives)
-    assert config.cluster_announce_ip == "192.0.2.7"
+    assert config.cluster_announce_client_ipv4 == "192.0.2.7"
     assert config.cluster_preferred_endpoint_type == "unknown-endpoint"
 
 
@@ -114,7 +121,7 @@ def test_the_monitoring_profile_scrapes_every_node_and_finds_its_files(services:
 
 
 def test_every_volume_is_declared(compose: dict[str, Any]) -> None:
-    assert set(compose["volumes"]) == {f"data-{number}" for number in range(6)}
+    assert set(compose["volumes"]) == {f"data-{number}" for number in range(8)}
 
 
 def test_the_image_runs_the_server_itself_and_not_as_root() -> None:
@@ -150,7 +157,7 @@ def test_dockerignore_allows_every_copied_source() -> None:
     assert all(f"!{source}" in patterns and (ROOT / source).exists() for source in sources)
 
 
-@pytest.mark.parametrize("name", ["Containerfile", "compose.yaml", "check", "shoal.service", "shoal.conf"])
+@pytest.mark.parametrize("name", ["Containerfile", "compose.yaml", "shoal.service", "shoal.conf"])
 def test_no_file_names_a_registry_or_a_package_index(name: str) -> None:
     text = (DEPLOY / name).read_text()
     assert re.findall(r"https?://\S+|index-url|\b[\w-]+(?:\.[\w-]+)+(?::\d+)?/[\w-]+[:@]", text) == []
@@ -229,6 +236,25 @@ def test_a_node_is_ready_when_its_probe_succeeds(
     health_check: HealthCheck, mock_server: Callable[[bytes], str], line: bytes, status: int
 ) -> None:
     assert health_check(["--ready", mock_server(b"HTTP/1.1 %b\r\n\r\n" % line)]) == status
+
+
+@pytest.mark.parametrize(
+    ("titles", "ports"),
+    [
+        (["shoal-server *:6380", "shoal-server *:41000"], [6380]),
+        (["python\0shoal\0up", "shoal-server *:7000 [cluster]", "shoal-server *:7001"], [7000, 7001]),
+        (["init", "shoal-server *:6379", "shoal-server *:41000"], [6379]),
+        (["init"], [6379]),
+    ],
+)
+def test_the_health_check_finds_the_nodes_of_its_container(
+    tmp_path: Path, titles: list[str], ports: list[int]
+) -> None:
+    for pid, title in enumerate(titles, 1):
+        (tmp_path / str(pid)).mkdir()
+        (tmp_path / str(pid) / "cmdline").write_text(title)
+    own_addresses = runpy.run_path(str(DEPLOY / "healthcheck.py"))["own_addresses"]
+    assert own_addresses(str(tmp_path)) == [f"127.0.0.1:{port}" for port in ports]
 
 
 def test_an_unreachable_node_is_not_healthy(health_check: HealthCheck) -> None:

@@ -1,6 +1,6 @@
 """The terminal sessions of the README, docs/guides/ and docs/operations/ work as printed, on other ports.
 
-That of compose.md needs containers, so compose_guide.py runs it.
+That of compose.md needs containers, so tests/processes/compose runs it.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ MOST_NODES = 9
 _PATIENCE_MS = 30_000
 """The pages name the nodes' roles, so a node that is merely slow must keep its own."""
 
-_WATCHES = re.compile(r"^shoal (why|events|logs|check .*--strict)|CLUSTER INFO|INFO replication")
+_WATCHES = re.compile(r"(^|exec \S+ )shoal (why|events|logs|check .*--strict)|CLUSTER INFO|INFO replication")
 """These only read. A reader repeats them until the cluster has finished a change."""
 
 _FURTHER_PORT = re.compile(r"\w-port (\d+)")

@@ -1,0 +1,121 @@
+"""Podman as the engine of Docker Compose, in namespaces that stand for the user's machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+from tests.patience import DEADLINE_SECONDS
+from tests.peers import COMPOSE
+from tests.processes.nodes import wait_until
+
+# The shell is process 1, because that one has to reap the containers' monitors.
+ISOLATED = ("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", '"$@"; exit', "sh")
+"""A prefix for a command line. All containers end with that command."""
+
+API_SOCKET = "/run/podman.sock"
+CONTAINER_SUBNETS = "10.88.0.0/15"
+HEALTH_INTERVAL_SECONDS = 2
+
+ENGINE_SETTINGS = """
+[containers]
+default_ulimits = ["nofile=1000:1000", "nproc=1000:1000"]
+log_driver = "k8s-file"
+[network]
+network_backend = "netavark"
+network_config_dir = "/run/networks"
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+"""
+STORAGE_SETTINGS = """
+[storage]
+driver = "overlay"
+runroot = "/run/containers/storage"
+graphroot = "{folder}/storage"
+"""
+
+
+def run(*command: str | Path) -> str:
+    """Run a program that must succeed, and return its output."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=3 * DEADLINE_SECONDS)
+    assert done.returncode == 0, f"{command}:\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+@contextmanager
+def running_engine(folder: Path) -> Iterator[None]:
+    """Serve Docker's API, and point this process's environment at it."""
+    _configure(folder)
+    _prepare_namespaces()
+    has_ended = threading.Event()
+    health_checks = threading.Thread(target=_run_health_checks, args=(has_ended,), daemon=True)
+    command = ["podman", "system", "service", "--time=0", f"unix://{API_SOCKET}"]
+    # It complains about systemd for each container. Compose shows the errors that matter.
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as service:
+        try:
+            wait_until(lambda: _get("/version"), "Podman serves")
+            health_checks.start()
+            yield
+        finally:
+            has_ended.set()
+            if health_checks.is_alive():
+                health_checks.join()
+            service.kill()
+
+
+def _prepare_namespaces() -> None:
+    """Hide the state of any other Podman. As on Docker Desktop, only published ports lead to containers."""
+    is_isolated = os.getppid() == 1 and not run("ip", "link", "show", "up")
+    assert is_isolated, "this changes mounts and the firewall, so it must run under ISOLATED"
+    for path in ("/run", "/dev/shm"):
+        run("mount", "-t", "tmpfs", "tmpfs", path)
+    run("ip", "link", "set", "lo", "up")
+    direct = f"-d {CONTAINER_SUBNETS} -p tcp --syn -m conntrack ! --ctstate DNAT"
+    run("iptables", "-A", "OUTPUT", *direct.split(), "-j", "DROP")
+
+
+def _configure(folder: Path) -> None:
+    (folder / "containers.conf").write_text(ENGINE_SETTINGS)
+    (folder / "storage.conf").write_text(STORAGE_SETTINGS.format(folder=folder))
+    (folder / "config.json").write_text(json.dumps({"cliPluginsExtraDirs": [str(COMPOSE / "bin")]}))
+    os.environ.update(
+        CONTAINERS_CONF=str(folder / "containers.conf"),
+        CONTAINERS_STORAGE_CONF=str(folder / "storage.conf"),
+        DOCKER_CONFIG=str(folder),
+        DOCKER_HOST=f"unix://{API_SOCKET}",
+        PATH=f"{COMPOSE / 'bin'}:{os.environ['PATH']}:/usr/sbin",
+    )
+
+
+def _run_health_checks(has_ended: threading.Event) -> None:
+    """Run each container's health check until it has passed. Podman schedules them only under systemd."""
+    passed = set()
+    while not has_ended.wait(HEALTH_INTERVAL_SECONDS):
+        containers = _get("/containers/json")
+        for container in containers or ():
+            start = container["Id"], container["Pid"]
+            if start not in passed:
+                result = _get(f"/containers/{container['Id']}/healthcheck")
+                if result and result["Status"] == "healthy":
+                    passed.add(start)
+
+
+def _get(path: str) -> Any:
+    """Call Podman's API. Returns None for an error, such as a container that is gone or has no check."""
+    with closing(HTTPConnection("localhost")) as connection:
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.settimeout(DEADLINE_SECONDS)
+        connection.sock.connect(API_SOCKET)
+        connection.request("GET", f"/v4.0.0/libpod{path}")
+        response = connection.getresponse()
+        return json.load(response) if response.status == 200 else None

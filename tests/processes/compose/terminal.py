@@ -1,0 +1,71 @@
+"""A user's terminal, in a folder with a copy of a Compose file."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.cli.runs import Place
+from tests.cli.transcripts import blocks, commands, type_in
+from tests.processes.compose.engine import run
+
+LONGER_TIMEOUTS = {
+    "timeout: 3s": "timeout: 60s",
+    "start_period: 60s": "start_period: 600s",
+    "node-timeout 5000": "node-timeout 15000",
+    'node-timeout, "5000"': 'node-timeout, "15000", --cluster-manual-failover-timeout, "60000"',
+}
+"""On a busy machine, a node that is merely slow must stay healthy and keep its role."""
+
+
+class Terminal(Place):
+    def use_compose_file(self, source: Path, image: str = "shoal") -> None:
+        text = source.read_text().replace("image: shoal\n", f"image: {image}\n")
+        for timeout, longer in LONGER_TIMEOUTS.items():
+            text = text.replace(timeout, longer)
+        (self.folder / "compose.yaml").write_text(text)
+
+    def type(self, command: str, shown: str = "") -> None:
+        """Run a command as a page shows it, and compare its output. The image is already built."""
+        print("$", command, flush=True)
+        if command.startswith("export "):
+            self.environment.update(word.split("=", 1) for word in command.split()[1:])
+            return
+        command = re.sub(r"(shoal |redis-)cli(?= )", r"\g<0> --no-raw", command.replace(" --build", ""))
+        type_in(self, command, shown)
+
+    def follow(self, page: Path, checks: Mapping[str, Callable[[], None]]) -> None:
+        """Save a page's files and type its commands. After a section, run the check for its heading."""
+        sections = dict(section.split("\n", 1) for section in page.read_text().split("\n## ")[1:])
+        assert checks.keys() <= sections.keys()
+        for heading, text in sections.items():
+            for _, block in blocks(text):
+                if name := re.match(r"# ~/(\S+)\n", block):
+                    file = self.folder / name[1]
+                    file.parent.mkdir()
+                    file.write_text(block)
+                for command, shown in commands(block):
+                    self.type(command, shown)
+            if heading in checks:
+                checks[heading]()
+
+
+@contextmanager
+def open_terminal(folder: Path) -> Iterator[Terminal]:
+    """Yield a terminal, and then empty the private engine. After a failure, print the containers' logs."""
+    folder.mkdir()
+    terminal = Terminal(folder)
+    terminal.environment["HOME"] = str(folder)
+    try:
+        yield terminal
+    except Exception:
+        for name in run("podman", "ps", "--all", "--format={{.Names}}").split():
+            print(f"--- {name}", flush=True)
+            subprocess.run(["podman", "logs", "--tail=12", name], check=False)
+        raise
+    finally:
+        run("podman", "rm", "--all", "--force", "--time=0")
+        run("podman", "volume", "prune", "--force")

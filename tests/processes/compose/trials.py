@@ -1,0 +1,212 @@
+"""What users of the Compose files and of the image rely on."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+import redis
+
+from tests.cli.transcripts import GUIDES
+from tests.patience import DEADLINE_SECONDS
+from tests.peers import REDIS7_CLI
+from tests.processes.compose.engine import run
+from tests.processes.compose.image import DEPLOY, build_release
+from tests.processes.compose.terminal import Terminal
+from tests.processes.compose.writers import CLIENTS, Writer, is_timeout
+from tests.processes.nodes import HOST, ask, wait_until
+
+RELEASE = "81a858dc"
+"""0.4.0, whose Compose cluster had one address for all clients."""
+LAN_ADDRESS = "192.0.2.7"
+IMPORT = "import shoal.node.runtime.cluster_node"
+UP = "docker compose up --detach --wait"
+
+
+def connect(host: str = HOST, port: int = 7000, password: str | None = None) -> redis.RedisCluster:
+    return redis.RedisCluster(
+        host, port, password=password, decode_responses=True, socket_timeout=DEADLINE_SECONDS
+    )
+
+
+class GuideTrial:
+    """Follows docs/guides/compose.md while clients write, and checks the cluster between its sections."""
+
+    def __init__(self, terminal: Terminal) -> None:
+        self._terminal = terminal
+        self._writers = [Writer(name) for name in CLIENTS]
+        self._acknowledged: list[str] = []
+
+    def run(self) -> None:
+        self._terminal.use_compose_file(DEPLOY / "compose.yaml")
+        checks = {
+            "Start it": self._check_containers,
+            "Connect from a container": self._check_application,
+            "Add a shard": self._start_writers,
+            "Move slots under load": self._check_reshard,
+            "Kill a primary": self._check_failover,
+            "Bring it back": self._check_return,
+            "Restart with other settings": self._check_restart,
+            "Remove it": self._check_removal,
+        }
+        self._terminal.follow(GUIDES / "compose.md", checks)
+
+    def _check_containers(self) -> None:
+        ip, port = re.search(r" (\S+):(\d+)@", ask(7000, "CLUSTER", "PEERS")).groups()
+        with pytest.raises(TimeoutError):
+            socket.create_connection((ip, int(port)), timeout=1)
+        self._terminal.type("docker compose exec node-1 id -u", "10001")
+        self._terminal.type("docker compose exec node-1 shoal why")
+        _, _, imports = self._terminal.call("docker", "exec", "shoal-node-1-1", "python", "-v", "-c", IMPORT)
+        assert "cluster_node" in imports
+        assert "could not create" not in imports, "the image lacks valid bytecode"
+
+    def _check_application(self) -> None:
+        with connect() as client:
+            visits = client.get("visits")
+            wait_until(lambda: client.get("visits") != visits, "the application in the container writes")
+
+    def _start_writers(self) -> None:
+        for writer in self._writers:
+            writer.start()
+        self._collect_writes()
+
+    def _collect_writes(self) -> list[str]:
+        """Wait until each client writes to all shards. Note the acknowledged keys, and return the errors."""
+        errors = []
+        for writer in self._writers:
+            results = writer.take_results()
+            keys = [key for key, outcome in results.items() if outcome == "OK"]
+            print(f"{writer.name}: {len(keys)} of {len(results)} writes succeeded")
+            self._acknowledged += keys
+            errors += [f"{writer.name}: {outcome}" for outcome in results.values() if outcome != "OK"]
+        return errors
+
+    def _check_keys(self, client: redis.RedisCluster) -> None:
+        with client:
+            assert client.mget_nonatomic(self._acknowledged) == self._acknowledged
+
+    def _check_reshard(self) -> None:
+        """No write may fail, except that a busy machine can exceed a client's default timeout."""
+        self._check_reshard_with_redis_cli()
+        errors = self._collect_writes()
+        assert all(map(is_timeout, errors)), errors
+        self._check_keys(connect())
+        self._check_application()
+        self._terminal.type("shoal check --strict")
+
+    def _check_reshard_with_redis_cli(self) -> None:
+        """redis-cli moves the source's first slot, and gives MIGRATE the target's published address."""
+        key = "{06S}in slot 0"
+        assert ask(7006, "SET", key, key) == "OK"
+        source, target = (ask(port, "CLUSTER", "MYID") for port in (7006, 7000))
+        self._terminal.type("shoal check --strict")
+        self._terminal.type(
+            f"'{REDIS7_CLI}' --cluster reshard localhost:7000 --cluster-from {source} --cluster-to {target}"
+            " --cluster-slots 1 --cluster-yes"
+        )
+        assert ask(7000, "GET", key) == key
+
+    def _check_failover(self) -> None:
+        """Every client recovers. Writes at the time of the crash may fail or be lost, but no earlier one."""
+        for writer in self._writers:
+            writer.take_results()
+        self._check_keys(connect())
+
+    def _check_return(self) -> None:
+        """Neither the planned failover nor a second `up` loses a write."""
+        self._collect_writes()
+        for writer in self._writers:
+            writer.stop()
+        self._terminal.type(f"{UP} --no-recreate")
+        self._check_keys(connect(port=7002))
+
+    def _check_restart(self) -> None:
+        self._check_keys(connect(port=7107, password=self._terminal.environment["REDISCLI_AUTH"]))
+        self._terminal.type("REDISCLI_AUTH= shoal cli -p 7100 PING", "(error) NOAUTH ...")
+        self._terminal.type("docker compose exec node-6 shoal check")
+        self._terminal.type("docker compose stop node-7")
+        self._terminal.type("docker wait shoal-node-7-1", "0")
+        self._terminal.type("docker compose logs --tail 10 node-7", "... DB saved on disk ...")
+
+    def _check_removal(self) -> None:
+        assert run("podman", "ps", "--all", "--quiet") == ""
+        assert "shoal_" not in run("podman", "volume", "ls", "--quiet")
+
+
+def one_container(terminal: Terminal) -> None:
+    """The image's health check finds the nodes of `shoal up`, and a client on the host reaches them."""
+    (command,) = re.findall(r"^docker run .* shoal up .*", (DEPLOY / "README.md").read_text(), re.MULTILINE)
+    terminal.type(command.replace("docker run", "docker run --name cluster"))
+    health = partial(run, "podman", "inspect", "--format={{.State.Health.Status}}", "cluster")
+    wait_until(lambda: health() == "healthy\n", "the container is healthy")
+    with connect(password="SECRET") as client:
+        assert all(client.set(key, key) for key in "abc")
+
+
+def self_managing(terminal: Terminal) -> None:
+    """The variant's guide works, with a password that needs quoting."""
+    password = terminal.environment["SHOAL_PASSWORD"] = """it's a "secret" #1"""
+
+    def read_from_host() -> None:
+        with redis.Redis(HOST, db=1, password=password) as client:
+            assert client.get("greeting") == b"hello"
+
+    terminal.use_compose_file(DEPLOY / "self-managing/compose.yaml")
+    terminal.follow(DEPLOY / "self-managing/README.md", {"Connect": read_from_host})
+
+
+def upgrade(terminal: Terminal) -> None:
+    """The volumes and the .env files of the last release's Compose clusters come up whole."""
+    build_release(RELEASE, terminal.folder / RELEASE)
+    run("ip", "address", "add", LAN_ADDRESS, "dev", "lo")
+    _upgrade_cluster(terminal, "SHOAL_ENDPOINT=unknown-endpoint", HOST)
+    _upgrade_cluster(terminal, f"SHOAL_HOST={LAN_ADDRESS}", LAN_ADDRESS)
+    _upgrade_self_managing(terminal)
+
+
+def _start_release(terminal: Terminal, file: str, setting: str) -> None:
+    terminal.use_compose_file(terminal.folder / RELEASE / "deploy" / file, f"shoal:{RELEASE}")
+    terminal.type(f"echo {setting} > .env")
+    terminal.type(UP)
+
+
+def _restart_upgraded(terminal: Terminal, file: str) -> None:
+    terminal.use_compose_file(DEPLOY / file)
+    terminal.type("docker compose down")
+    terminal.type(UP)
+
+
+def _upgrade_cluster(terminal: Terminal, setting: str, host: str) -> None:
+    keys = [f"key:{number}" for number in range(300)]
+    _start_release(terminal, "compose.yaml", setting)
+    with connect(host) as client:
+        assert client.info("server")["shoal_version"] == "0.4.0"
+        client.mset_nonatomic({key: key for key in keys})
+    _restart_upgraded(terminal, "compose.yaml")
+    terminal.type(f"shoal check {host}:7000 --strict")
+    with connect(host) as client:
+        assert client.mget_nonatomic(keys) == keys
+    terminal.type("docker compose down --volumes")
+
+
+def _upgrade_self_managing(terminal: Terminal) -> None:
+    """An unset SHOAL_PASSWORD must not count as an edit, which would reset the shared default user."""
+    cli = "docker compose exec node redis-cli -p 6380 -n 1"
+    _start_release(terminal, "self-managing/compose.yaml", "SHOAL_SECRET=sixteen-or-more-characters")
+    terminal.type(f"{cli} SET greeting hello", "OK")
+    terminal.type(f"{cli} ACL SETUSER default -lolwut", "OK")
+    _restart_upgraded(terminal, "self-managing/compose.yaml")
+    terminal.type(f"{cli} GET greeting", '"hello"')
+    terminal.type(f"{cli} ACL LIST", "... -lolwut ...")
+
+
+TRIALS: dict[str, Callable[[Terminal], None]] = {
+    "guide": lambda terminal: GuideTrial(terminal).run(),
+    "one-container": one_container,
+    "self-managing": self_managing,
+    "upgrade": upgrade,
+}

@@ -1,0 +1,125 @@
+"""Five cluster clients on the host that keep writing. Each has one seed and its default options."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+
+import glide
+import redis
+
+from tests.clients.packages import HERE as CLIENT_TESTS
+from tests.patience import DEADLINE_SECONDS, attempts
+from tests.peers import REDIS7_CLI
+from tests.processes.nodes import HOST
+
+SEED_PORT = 7000
+PAUSE_SECONDS = 0.1
+TAGS = ("visits", "greeting", "b", "c")
+"""The writes take turns among these hash tags: the slot that the guide moves, and one of each first shard."""
+
+is_timeout = re.compile(r"timeout|timed ?out", re.IGNORECASE).search
+
+Write = Callable[[str], str]
+"""Sets a key to its own name. Returns OK or the error."""
+
+
+@contextmanager
+def redis_py() -> Iterator[Write]:
+    with redis.RedisCluster(HOST, SEED_PORT) as client:
+        yield lambda key: "OK" if client.set(key, key) else "not set"
+
+
+@contextmanager
+def valkey_glide() -> Iterator[Write]:
+    with asyncio.Runner() as runner:
+        client = runner.run(_connect_glide())
+        yield lambda key: runner.run(client.set(key, key))
+        runner.run(client.close())
+
+
+async def _connect_glide() -> glide.GlideClusterClient:
+    """Connect, and try again if a busy machine exceeds the default timeout of two seconds."""
+    glide.Logger.set_logger_config(glide.LogLevel.OFF)  # it warns of each redirect
+    configuration = glide.GlideClusterClientConfiguration([glide.NodeAddress(HOST, SEED_PORT)])
+    for _ in attempts():
+        try:
+            return await glide.GlideClusterClient.create(configuration)
+        except glide.GlideError as error:
+            if not is_timeout(str(error)):
+                raise
+    raise AssertionError("valkey-glide does not connect")
+
+
+@contextmanager
+def javascript(library: str) -> Iterator[Write]:
+    command = ["node", CLIENT_TESTS / "js/cluster_writer.mjs", library, str(SEED_PORT)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+
+        def write(key: str) -> str:
+            print(key, file=process.stdin, flush=True)
+            return process.stdout.readline().strip()
+
+        yield write
+        process.kill()
+
+
+@contextmanager
+def redis_cli() -> Iterator[Write]:
+    def write(key: str) -> str:
+        command = [REDIS7_CLI, "-c", "-p", str(SEED_PORT), "SET", key, key]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)
+        return (done.stdout + done.stderr).strip()
+
+    yield write
+
+
+CLIENTS: dict[str, Callable[[], AbstractContextManager[Write]]] = {
+    "redis-py": redis_py,
+    "valkey-glide": valkey_glide,
+    "ioredis": partial(javascript, "ioredis"),
+    "node-redis": partial(javascript, "node-redis"),
+    "redis-cli": redis_cli,
+}
+
+
+class Writer(threading.Thread):
+    """Writes new keys through one client object, which has to recover from every error by itself."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name=name, daemon=True)
+        self._results: list[tuple[str, str]] = []
+        self._taken = 0
+        self._should_stop = threading.Event()
+
+    def run(self) -> None:
+        with CLIENTS[self.name]() as write:
+            while not self._should_stop.wait(PAUSE_SECONDS):
+                number = len(self._results)
+                key = f"{{{TAGS[number % len(TAGS)]}}}:{self.name}:{number}"
+                try:
+                    outcome = write(key)
+                except Exception as error:
+                    outcome = repr(error)
+                self._results.append((key, outcome))
+
+    def take_results(self) -> dict[str, str]:
+        """Wait until the client writes to all shards. Return each key's outcome since the last call."""
+        first_new = len(self._results) + 1
+        for _ in attempts():
+            assert self.is_alive(), f"{self.name} has ended"
+            latest = self._results[first_new:][-len(TAGS) :]
+            if [outcome for _, outcome in latest] == ["OK"] * len(TAGS):
+                results = self._results[self._taken :]
+                self._taken += len(results)
+                return dict(results)
+        raise AssertionError(f"{self.name} does not write to all shards: {self._results[-8:]}")
+
+    def stop(self) -> None:
+        self._should_stop.set()
+        self.join(DEADLINE_SECONDS)
