@@ -18,21 +18,19 @@ x-image: &image
   pull_policy: never
 
 x-login: &login
-  REDISCLI_AUTH: ${SHOAL_PASSWORD:-}
+  REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
 
 x-node: &node
   <<: *image
   # Shared options are in the entry point. Each node's own options are in its command.
-  entrypoint: [
-    shoal-server, --bind, "*", --protected-mode, "no", --metrics-port, "9121",
-    --requirepass, "${SHOAL_PASSWORD:-}", --masterauth, "${SHOAL_PASSWORD:-}",
-    --cluster-enabled, "yes", --cluster-node-timeout, "5000", --repl-diskless-sync-delay, "0",
-    # A container keeps its name when it restarts, but not its address.
-    --cluster-resolve-hostnames, "yes",
-    # The published port leads to the external port, whose clients are redirected to published ports.
-    --cluster-external-port, "6390", --cluster-announce-client-ipv4, "${SHOAL_HOST:-127.0.0.1}",
-    --cluster-preferred-endpoint-type, "${SHOAL_ENDPOINT:-ip}",
-  ]
+  # Nodes find each other by name, because a container's address changes when it restarts.
+  # The published port leads to the external port, whose clients are redirected to published ports.
+  entrypoint: >-
+    shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
+    --repl-diskless-sync-delay 0 --metrics-port 9121 --cluster-resolve-hostnames yes
+    --cluster-external-port 6390 --cluster-announce-client-ipv4 ${SHOAL_HOST:-127.0.0.1}
+    --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
+    --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

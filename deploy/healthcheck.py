@@ -93,8 +93,8 @@ def passes_probe(address: str) -> bool:
 
 def exchange(address: str, *commands: list[str]) -> bytes:
     """Log in, send commands and return all replies."""
-    password = os.environ.get("REDISCLI_AUTH")
-    login = [["AUTH", password]] if password else []
+    password = os.environ.get("REDISCLI_AUTH", "")
+    login = [["AUTH", password]] if password.strip() else []
     return send(address, b"".join(map(encode, [*login, *commands, ["QUIT"]])))
 
 

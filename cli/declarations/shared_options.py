@@ -38,7 +38,7 @@ def add_login_options(parser: argparse.ArgumentParser) -> None:
         "-a",
         "--password",
         "--pass",
-        default=os.environ.get("REDISCLI_AUTH") or None,  # Compose passes an unset variable as empty
+        default=_exported_password(),
         help="password of the nodes (default: the environment variable REDISCLI_AUTH)",
     )
     parser.add_argument("--user", help="user name that goes with the password")
@@ -84,3 +84,9 @@ def migrate_options(options: argparse.Namespace) -> MigrateOptions:
 
     key_by_key = options.pipeline is not None or getattr(options, "key_by_key", False)
     return MigrateOptions(options.timeout, options.pipeline, options.replace, key_by_key)
+
+
+def _exported_password() -> str | None:
+    """Return REDISCLI_AUTH unless it is blank. The Compose files set it even without a password."""
+    password = os.environ.get("REDISCLI_AUTH", "")
+    return password if password.strip() else None

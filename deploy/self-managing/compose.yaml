@@ -18,8 +18,9 @@ x-node: &node
     --cluster-plain-port 6380 --cluster-whole-databases yes --cluster-databases 16
     --cluster-plain-split-transactions yes --cluster-require-full-coverage no
     --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
+    --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
   environment:
-    REDISCLI_AUTH: ${SHOAL_PASSWORD:-}
+    REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
@@ -37,8 +38,7 @@ services:
     build: {context: ../.., dockerfile: deploy/Containerfile}
     deploy:
       replicas: ${SHOAL_NODES:-6}
-    # Unlike the command, a list keeps any quotes and spaces in the password.
-    entrypoint: [shoal-in-free-folder, --requirepass, &password "${SHOAL_PASSWORD:-}", --masterauth, *password]
+    entrypoint: [shoal-in-free-folder]
     volumes: ["data:/data"]
 
   # The containers of one service cannot share a published port, so one more node has it. As a witness, it
@@ -46,7 +46,7 @@ services:
   entry:
     <<: *node
     profiles: [host]
-    entrypoint: [shoal-server, --cluster-witness, "yes", --requirepass, *password, --masterauth, *password]
+    entrypoint: [shoal-server, --cluster-witness, "yes"]
     ports: ["127.0.0.1:${SHOAL_PORT:-6379}:6380"]
     volumes: ["entry:/data"]
     depends_on: [node]

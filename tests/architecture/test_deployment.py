@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import runpy
+import shlex
 import shutil
 import socket
 import subprocess
@@ -48,8 +49,8 @@ def command_of(service: dict[str, Any], **environment: str) -> CommandLine:
     def value(match: re.Match[str]) -> str:
         return environment.get(match[1], match[2])
 
-    words = [*service["entrypoint"], *service["command"].split()]
-    program, *arguments = (re.sub(r"\$\{(\w+):-([^}]*)\}", value, word) for word in words)
+    line = re.sub(r"\$\{(\w+):-([^}]*)\}", value, f"{service['entrypoint']} {service['command']}")
+    program, *arguments = shlex.split(line)
     assert program == "shoal-server"
     return parse_command_line(arguments)
 
@@ -86,6 +87,18 @@ def test_clients_are_sent_to_the_address_of_the_published_ports(services: dict[s
     config = config_from(command.directives)
     assert config.cluster_announce_client_ipv4 == "192.0.2.7"
     assert config.cluster_preferred_endpoint_type == "unknown-endpoint"
+
+
+@pytest.mark.parametrize("environment", [{}, {"SHOAL_PASSWORD": 'a "long" secret'}])
+def test_the_password_is_optional(services: dict[str, Any], environment: dict[str, str]) -> None:
+    config = config_from(command_of(services["node-0"], **environment).directives)
+    assert config.requirepass == config.masterauth == environment.get("SHOAL_PASSWORD", "")
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "self-managing/compose.yaml"])
+def test_no_variable_has_an_empty_default(name: str) -> None:
+    """podman-compose 1.0 would not substitute it, and its name would become the password."""
+    assert "-}" not in (DEPLOY / name).read_text()
 
 
 def test_the_cluster_is_made_of_all_nodes_once_they_are_healthy(services: dict[str, Any]) -> None:

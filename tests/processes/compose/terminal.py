@@ -15,8 +15,7 @@ from tests.processes.compose.engine import run
 LONGER_TIMEOUTS = {
     "timeout: 3s": "timeout: 60s",
     "start_period: 60s": "start_period: 600s",
-    "node-timeout 5000": "node-timeout 15000",
-    'node-timeout, "5000"': 'node-timeout, "15000", --cluster-manual-failover-timeout, "60000"',
+    "node-timeout 5000": "node-timeout 15000 --cluster-manual-failover-timeout 60000",
 }
 """On a busy machine, a node that is merely slow must stay healthy and keep its role."""
 

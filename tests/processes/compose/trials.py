@@ -149,7 +149,7 @@ def one_container(terminal: Terminal) -> None:
 
 def self_managing(terminal: Terminal) -> None:
     """The variant's guide works, with a password that needs quoting."""
-    password = terminal.environment["SHOAL_PASSWORD"] = """it's a "secret" #1"""
+    password = terminal.environment["SHOAL_PASSWORD"] = 'a "long" $ecret #1'
 
     def read_from_host() -> None:
         with redis.Redis(HOST, db=1, password=password) as client:
@@ -198,10 +198,10 @@ def _upgrade_self_managing(terminal: Terminal) -> None:
     cli = "docker compose exec node redis-cli -p 6380 -n 1"
     _start_release(terminal, "self-managing/compose.yaml", "SHOAL_SECRET=sixteen-or-more-characters")
     terminal.type(f"{cli} SET greeting hello", "OK")
-    terminal.type(f"{cli} ACL SETUSER default -lolwut", "OK")
+    terminal.type(f"{cli} ACL SETUSER default '(+get ~marker)'", "OK")
     _restart_upgraded(terminal, "self-managing/compose.yaml")
     terminal.type(f"{cli} GET greeting", '"hello"')
-    terminal.type(f"{cli} ACL LIST", "... -lolwut ...")
+    terminal.type(f"{cli} ACL LIST", "... ~marker ...")
 
 
 TRIALS: dict[str, Callable[[Terminal], None]] = {
