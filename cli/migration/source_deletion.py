@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.errors import ReplyError
-from shoal.cli.migration.fingerprints import FOOTER_BYTES
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.fingerprints import FOOTER_BYTES, payload_digest
 from shoal.cli.migration.journal import Entry
 from shoal.cli.migration.source_keys import Source
 from shoal.cli.network.client import Argument
+from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_list
 
 _WATCHED_KEYS = 128
@@ -71,19 +73,49 @@ async def _delete_watched(source: Source, entries: Sequence[Entry], command: str
     """Delete in a transaction. One hot key aborts it for all, so each half then gets its own."""
     await source.link.call("WATCH", *(entry.key for entry in entries))
     unchanged, changed = await compare_with_source(source, entries)
+    streams = await _find_streams(source, unchanged)
     await source.link.call("MULTI")  # alone, because without it the deletions would be unconditional
+    dumps = [("DUMP", entry.key) for entry in streams]
     deletions = [(command, entry.key) for entry in unchanged]
-    replies = await source.link.call_many([*deletions, ("EXEC",)], timeout=source.timeout)
+    replies = await source.link.call_many([*dumps, *deletions, ("EXEC",)], timeout=source.timeout)
     if error := next((reply for reply in replies if isinstance(reply, ReplyError)), None):
         if command == "DEL":
             raise error
         return await _delete_watched(source, entries, "DEL")
     if replies[-1] is not None:
-        return changed
+        payloads = expect_list(replies[-1], "deleting keys")[: len(streams)]
+        return changed + await _restore_changed(source, streams, payloads)
     if len(entries) == 1:
         return list(entries)
     for half in filter(None, (unchanged[::2], unchanged[1::2])):
         changed += await _delete_watched(source, half, command)
+    return changed
+
+
+async def _find_streams(source: Source, entries: Sequence[Entry]) -> list[Entry]:
+    types = await source.link.call_many([("TYPE", entry.key) for entry in entries])
+    return [entry for entry, type_name in zip(entries, types, strict=True) if type_name == b"stream"]
+
+
+async def _restore_changed(
+    source: Source, streams: Sequence[Entry], payloads: Sequence[Reply]
+) -> list[Entry]:
+    """Put back the deleted streams whose last payload differs from their copy, and return them.
+
+    WATCH does not notice a change to a consumer group, so the transaction dumps each stream that it deletes.
+    """
+    changed = []
+    for entry, payload in zip(streams, payloads, strict=False):
+        if isinstance(payload, bytes) and payload_digest(payload) != entry.source.digest:
+            ttl_ms = source.ttl_ms(entry.source.expiry_ms)
+            try:
+                await source.link.call("RESTORE", entry.key, ttl_ms, payload, timeout=source.timeout)
+            except ReplyError as error:
+                raise CliError(
+                    f"the target lacks the last change to the consumer groups of {text_of(entry.key)}, "
+                    f"because the source refuses to restore it: {error}"
+                ) from error
+            changed.append(entry)
     return changed
 
 

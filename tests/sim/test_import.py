@@ -168,6 +168,16 @@ def test_a_write_just_before_the_transaction_is_not_deleted(scene):
     assert (scene.source("DBSIZE"), scene.values()[:2]) == (0, ["new", "old"])
 
 
+def test_a_delivery_to_a_consumer_just_before_the_transaction_is_not_lost(scene):
+    scene.forbid("-eval")
+    scene.source("XADD", "jobs", "1-1", "task", "send")
+    scene.source("XGROUP", "CREATE", "jobs", "workers", 0)
+    scene.after("MULTI", lambda: scene.source("XREADGROUP", "GROUP", "workers", "w", "STREAMS", "jobs", ">"))
+    scene.run()
+    assert scene.target("XPENDING", "jobs", "workers")[0] == 1
+    assert scene.source("DBSIZE") == 0
+
+
 def test_a_write_to_the_target_just_before_an_update_is_kept(scene):
     scene.before("delete_copied", lambda: scene.source("SET", "key:0", "ours"))
     scene.after("MULTI", lambda: scene.target("SET", "key:0", "theirs"))
