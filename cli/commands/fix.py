@@ -95,14 +95,14 @@ async def run_fix(
                 keys_moved += moved
                 agreed = await _reach_agreement(cluster)
                 left = await diagnose()
-                needs_consent = not yes and any(repair.needs_consent for repair in left)
-                if not (left or failures) or needs_consent or cluster.view.unreachable:
+                if not (left or failures) or _needs_new_consent(left, yes=yes) or cluster.view.unreachable:
                     break
                 await lost_nodes.refuse_to_drop_keys(cluster, left)
         finally:
             _report_conflicts(conflicts, printer)
         if warning:
             printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
+        await _report_kept_strays(cluster, left, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         health = check(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts))
@@ -122,6 +122,24 @@ def _must_ask(repairs: Sequence[Repair]) -> bool:
     """Whether the plan needs a confirmation. Scripts get stray keys back without one, as from redis-cli."""
     has_strays = any(repair.stray_holders for repair in repairs)
     return any(repair.needs_consent for repair in repairs) or (has_strays and sys.stdin.isatty())
+
+
+def _needs_new_consent(repairs: Sequence[Repair], *, yes: bool) -> bool:
+    """Whether another round would go beyond the plan that was shown.
+
+    Even --yes covers no further deletion: current keys that a round has failed to move look like stray ones.
+    """
+    if any(repair.discards for repair in repairs):
+        return True
+    return not yes and any(repair.needs_consent for repair in repairs)
+
+
+async def _report_kept_strays(cluster: Cluster, left: Sequence[Repair], printer: Printer) -> None:
+    if names := await name_strays(cluster, [repair for repair in left if repair.discards]):
+        printer.warning(
+            f"These keys are still outside their slot's owner, and may be the only copies: {names}. "
+            "To keep them, run this again without --erase-stray-keys."
+        )
 
 
 async def _warn_of_strays(

@@ -44,3 +44,15 @@ def test_the_keys_of_an_interrupted_move_are_not_stray():
     status, report = run_tool(move, *DISCARD, "--yes")
     assert (status, report["warnings"]) == (0, [])
     assert move.ask(move.target, "GET", KEY) == "value"
+
+
+def test_keys_that_the_repair_fails_to_move_are_not_discarded_in_its_next_round():
+    move = Move()
+    move.ask(move.source, "SET", f"{KEY}:second", "value")
+    move.send_keys(KEY)
+    for node in (move.source, move.target):
+        move.ask_all(node, [("ACL", "SETUSER", "default", "-migrate"), ("CLUSTER", "DELSLOTS", 0)])
+    status, report = run_tool(move, *DISCARD, "--yes")
+    assert move.ask(move.source, "DBSIZE") + move.ask(move.target, "DBSIZE") == 2
+    assert status == 1
+    assert "without --erase-stray-keys" in report["warnings"][-1]
