@@ -398,6 +398,7 @@ class ClusterMachine:
         if self._fresh:
             context.persist(fsync=True)
         links.warn_of_announced_ip(context)
+        links.warn_of_client_address(context)
         if context.settings.witness and not context.myself.is_witness:
             context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
         specs.start(context)
@@ -476,6 +477,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
 def _on_settings_changed(context: Context) -> None:
     if context.settings.announce_ip != context.announced_ip:
         links.warn_of_announced_ip(context)
+    links.warn_of_client_address(context)
     _apply_settings(context)
     context.changed(announce=True)
     context.persist()
@@ -485,7 +487,7 @@ def _apply_settings(context: Context) -> None:
     me, settings = context.myself, context.settings
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
-    me.client_address = settings.client_address
+    me.client_address = settings.client_address.without_invalid_ips()
     me.zone = safe_zone(settings.availability_zone)
     me.nofailover = settings.replica_no_failover
     me.wants_no_data = settings.witness

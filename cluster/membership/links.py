@@ -9,6 +9,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.events import LinkClosed
+from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
@@ -286,6 +287,18 @@ def warn_of_announced_ip(context: Context) -> None:
             "carries, so other nodes use this node's IP address. To send clients to a long name, set "
             "cluster-announce-hostname and 'cluster-preferred-endpoint-type hostname'.",
         )
+
+
+def warn_of_client_address(context: Context) -> None:
+    """Log each announced client IP that is invalid. It is no error, because Shoal 0.4 accepted any text."""
+    address = context.settings.client_address
+    for version, text in ((4, address.ipv4), (6, address.ipv6)):
+        if text and not is_ip_address(text, version=version):
+            context.log(
+                Level.WARNING,
+                f"cluster-announce-client-ipv{version} {text!a} is ignored: "
+                f"it is not an IPv{version} address. Correct it or remove it.",
+            )
 
 
 def outside_ip(context: Context, ip: str) -> str:

@@ -17,6 +17,13 @@ class ClientAddress(NamedTuple):
     tcp_port: int = 0
     tls_port: int = 0
 
+    def without_invalid_ips(self) -> ClientAddress:
+        """Return the parts that can be announced and saved. The directives accept any text."""
+        return self._replace(
+            ipv4=self.ipv4 if is_ip_address(self.ipv4, version=4) else "",
+            ipv6=self.ipv6 if is_ip_address(self.ipv6, version=6) else "",
+        )
+
 
 NO_CLIENT_ADDRESS = ClientAddress()
 

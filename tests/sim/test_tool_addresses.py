@@ -120,3 +120,18 @@ def test_containers_form_a_cluster_grow_and_shrink_from_their_host():
     assert succeed("del-node", "127.0.0.1:7002", "--yes")["moved_atomically"] == 1
     assert cluster.ask(nodes[1], "GET", KEY) == "value"
     assert why(cluster, nodes[0], published=published) == {}
+
+
+def test_an_invalid_client_ip_is_ignored_with_a_warning():
+    cluster = Cluster(1, (0, 0), cluster_announce_client_ipv4="db.example.com")
+    node = cluster.nodes[0]
+    assert cluster.ask(node, "CONFIG", "SET", "cluster-announce-client-ipv6", "[::1] / é") == "OK"
+    assert any("ipv6 '[::1] / " in line and "is ignored" in line for line in cluster.log)
+
+    node.kill()
+    cluster.log.clear()
+    node.start()
+    cluster.run_until(cluster.is_settled, "the node returns")
+    assert any("ipv4 'db.example.com' is ignored" in line for line in cluster.log)
+    assert f" {node.host}:" in cluster.ask(node, "CLUSTER", "NODES")
+    assert run_tool(cluster, "check")[0] == 0

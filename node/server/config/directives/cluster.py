@@ -6,7 +6,6 @@ import re
 from collections.abc import Sequence
 
 from shoal.cluster.settings import Layout, Seed
-from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.node.server.config.directive_types import (
     INT_MAX,
     LONG_MAX,
@@ -43,16 +42,6 @@ def _human_name(name: str) -> None:
         raise DirectiveError(f"Hostnames must be less than {MAX_HOSTNAME_LENGTH} characters")
     if not all(char.isascii() and (char.isalnum() or char in "-._") for char in name):
         raise DirectiveError("Announced human node name contained invalid character")
-
-
-def _ipv4_address(text: str) -> None:
-    if text and not is_ip_address(text, version=4):
-        raise DirectiveError("Invalid IPv4 address")
-
-
-def _ipv6_address(text: str) -> None:
-    if text and not is_ip_address(text, version=6):
-        raise DirectiveError("Invalid IPv6 address")
 
 
 def _sentinel_name(name: str) -> None:
@@ -154,8 +143,8 @@ class ClusterDirectives:
     cluster_announce_human_nodename = Text(
         "", _human_name, cluster_field="announce_human_name", origin="newer"
     )
-    cluster_announce_client_ipv4 = Text("", _ipv4_address, origin="newer")
-    cluster_announce_client_ipv6 = Text("", _ipv6_address, origin="newer")
+    cluster_announce_client_ipv4 = Text(origin="newer")
+    cluster_announce_client_ipv6 = Text(origin="newer")
     cluster_announce_client_port = Integer(0, 0, 65535, origin="newer")
     cluster_announce_client_tls_port = Integer(0, 0, 65535, origin="newer")
     cluster_external_port = Integer(0, 0, 65535, mutable=False, origin="shoal")
