@@ -11,6 +11,7 @@
 - direct_import.py: an import with MIGRATE, for users with few permissions.
 - capacity.py, room.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
 - other_tools.py: concurrent moves by other tools.
+- slot_transactions.py: several SETSLOT commands at once.
 - progress.py: the progress display.
 
 This package may import `topology`, `network` and `console`.

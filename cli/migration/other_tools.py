@@ -14,6 +14,7 @@ from collections.abc import Container, Sequence
 
 from shoal.cli.errors import ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import Route
+from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes
@@ -32,6 +33,7 @@ class SlotGuard:
             (node.id, slot): peer for node in view.primaries for slot, peer in node.line.migrating
         }
         self._nx_by_node: dict[str, bool] = {}
+        self._transactions = SlotTransactions()
         self.taken: set[int] = set()
         self.refused: dict[int, ReplyError] = {}
         self.other_tool_active = False
@@ -64,10 +66,7 @@ class SlotGuard:
                 change if self._changes_target(route, slot) else (*change, "NX")
                 for slot, change in zip(slots, changes, strict=True)
             ]
-        replies = await route.source.call_many([("MULTI",), ("CLUSTER", "NODES"), *changes, ("EXEC",)])
-        outcome = replies[-1]
-        if not isinstance(outcome, list) or len(outcome) != len(changes) + 1:
-            raise ReplyError(f"{route.source.address} refused a transaction: {outcome!r:.200}")
+        outcome = await self._transactions.run(route.source, [("CLUSTER", "NODES"), *changes])
         before = parse_cluster_nodes(expect_text(outcome[0]))
         ours = set(self._select_ours(route, before, slots, opened=state == "NODE"))
         changed = set()

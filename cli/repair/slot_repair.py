@@ -35,6 +35,7 @@ from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.slot_mover import SlotMover
+from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
 from shoal.cli.repair.lost_nodes import claim_unused
 from shoal.cli.repair.plan import Repair, find_uninformed
@@ -68,6 +69,7 @@ class Repairer:
         self._progress = progress
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self._owned = {node.id: node.line.slot_bits for node in cluster.view.primaries}
+        self._transactions = SlotTransactions()
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
         self.keys_moved = 0
@@ -170,10 +172,7 @@ class Repairer:
         """
         commands = [(slot, command) for slot, wanted in work.items() for command in wanted]
         link = self._cluster.connection(node.id)
-        replies = await link.call_many([("MULTI",), *(command for _, command in commands), ("EXEC",)])
-        outcome = replies[-1]
-        if not isinstance(outcome, list) or len(outcome) != len(commands):
-            raise ReplyError(f"{node.address} refused a transaction: {outcome!r:.200}")
+        outcome = await self._transactions.run(link, [command for _, command in commands])
         if any("only with masters" in str(reply) for reply in outcome if isinstance(reply, ReplyError)):
             return dict.fromkeys(work, CliError(f"{node.address} has become a replica; run this again"))
         return {
