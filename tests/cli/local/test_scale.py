@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from shoal.cli.local.state import require_state
+from shoal.cluster.slots import key_slot
 from tests.cli.conftest import ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.local.test_local import ALONE
 from tests.cli.local.test_local_safety import local as local
@@ -41,10 +42,20 @@ def interrupt_scale(local, *words: object) -> None:
 
 
 def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local, monkeypatch):
-    def on_all_keys(template: str) -> list[str]:
+    def on_node(index: int, *commands: str) -> list[str]:
         files = [word for name, path in started["tls"].items() for word in (f"--{name}", path)]
-        commands = "".join(f"{template.format(number)}\n" for number in NUMBERS)
-        return shoal_process("cli", "-c", "-p", local.port, *files, input=commands).lines
+        lines = "".join(f"{command}\n" for command in commands)
+        return shoal_process("cli", "-c", "-p", local.port + index, *files, input=lines).lines
+
+    def on_all_keys(template: str) -> list[str]:
+        return on_node(0, *map(template.format, NUMBERS))
+
+    def leave_slot_open() -> None:
+        """Open a slot, as a killed run would. It has a key, and no rebalancing would move it."""
+        slot = max(key_slot(f"key:{number}".encode()) for number in NUMBERS)
+        (source,) = on_node(0, "CLUSTER MYID")
+        target, reply = on_node(2, "CLUSTER MYID", f"CLUSTER SETSLOT {slot} IMPORTING {source}")
+        assert [reply, *on_node(0, f"CLUSTER SETSLOT {slot} MIGRATING {target}")] == ["OK", "OK"]
 
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     shape = ("--primaries", 1, "--replicas", 1)
@@ -53,10 +64,12 @@ def test_a_secured_durable_cluster_grows_and_shrinks_despite_interruptions(local
     assert "durable mode needs 1 replica" in local.fails("scale", "--replicas", 0)
 
     interrupt_scale(local, "--primaries", 2)
+    leave_slot_open()
     local.succeeds("down")
     assert "shoal up --ensure" in local.fails("scale", "--primaries", 2)
     local.succeeds("up", "--detach")
     assert scale(local, "--primaries", 2) == list(enumerate(["primary", "replica"] * 2))
+    assert not any("->-" in line for line in on_node(0, "CLUSTER NODES"))
 
     interrupt_scale(local, "--primaries", 1)
     assert scale(local, "--primaries", 1) == [(0, "primary"), (1, "replica")]
