@@ -23,6 +23,7 @@ from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 _FORCE_ADVICE = "To promote it without the writes that it has missed, add --force."
+_LINK_WAIT_SECONDS = 3.0
 
 
 class Mode(StrEnum):
@@ -58,6 +59,8 @@ async def run_failover(
         if dry_run:
             printer.line("Simulated only: nothing was changed.")
         else:
+            if mode is not Mode.TAKEOVER:
+                await _wait_for_bus_links(cluster, replica.id, started + min(_LINK_WAIT_SECONDS, timeout / 2))
             await _request_failover(cluster.connection(replica.id), mode)
             if not await _wait_until_promoted(cluster, replica.id, started + timeout):
                 raise _timeout_error(replica, mode, timeout)
@@ -128,6 +131,24 @@ async def _require_possible(
             f"{replica.address} is not in sync with its primary",
             [f"Wait for that, or see shoal why {replica.address}", _FORCE_ADVICE],
         )
+
+
+async def _wait_for_bus_links(cluster: Cluster, replica_id: str, deadline: float) -> None:
+    """Wait until the replica can exchange votes with all primaries. After the deadline, a majority may do.
+
+    Redis and Valkey reconnect a link after each MEET, such as those of `shoal add-node`. They ask for votes
+    only once, so a request that is lost then makes the failover time out.
+    """
+    while not _are_links_ready(cluster.view, replica_id) and trio.current_time() < deadline:
+        await pause_between_polls(len(cluster.view.nodes))
+        await cluster.load()
+
+
+def _are_links_ready(view: Topology, replica_id: str) -> bool:
+    if any("handshake" in line.flags for node in view.nodes for line in node.view):
+        return False
+    links = {(node.id, line.id) for node in view.nodes for line in node.view if line.connected}
+    return all({(replica_id, node.id), (node.id, replica_id)} <= links for node in view.primaries)
 
 
 async def _request_failover(replica: Client, mode: Mode) -> None:
