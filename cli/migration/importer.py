@@ -145,7 +145,7 @@ class Importer:
     async def _delete(self, entries: Sequence[Entry], progress: ProgressDisplay) -> list[Entry]:
         """Delete one batch from the source, and return the keys that have changed.
 
-        The entries go first. If one outlived its key and a client created that key anew, a resumed import
+        The entries go first. If one outlived its key and a client created that key again, a resumed import
         would take the new value for an update, and overwrite the only copy of the old one.
         """
         self.journal.remove(entry.key for entry in entries)

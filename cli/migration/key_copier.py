@@ -168,7 +168,7 @@ class KeyCopier:
         self._journal.put(Entry(value.key, UNKNOWN, UNKNOWN) for value in values if value.key not in is_equal)
         equal = [value for value in values if is_equal.get(value.key)]
         await self._copy_expiries(equal, entries)
-        # The comparison has read the source anew. If the key has changed, we do not know what it saw.
+        # The comparison has read the source again. If the key has changed, we do not know what it saw.
         again = await self._source.dump([value.key for value in equal])
         digests = {value.key: value.fingerprint.digest for value in again}
         for index, value in enumerate(equal):

@@ -35,7 +35,7 @@ CHUNKED_TYPES = {
     b"zset": _Commands("ZSCAN", "ZADD"),
 }
 ORDERED_TYPES = (b"string", b"list")
-"""They are read by position, so a write between two chunks can make the reader skip or repeat elements."""
+"""The types that are read by position. A write between two chunks can skip or repeat elements."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ class Member:
     is_local: bool = False
     """Whether `shoal up` runs it."""
     tried: Sequence[Address] = ()
-    """Its candidate addresses that have not led to it."""
+    """The candidate addresses at which the node was not found."""
 
     @property
     def probed(self) -> list[Address]:

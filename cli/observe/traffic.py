@@ -56,7 +56,7 @@ def _parse_session(session: dict[bytes, Reply]) -> list[HotKey] | None:
 class _Window:
     keys: list[HotKey]
     sampled_seconds: float
-    """Its length times the share of commands that were sampled. A rate times this gives the samples."""
+    """The window's length times the sampled share of commands. A rate times this gives the samples."""
 
 
 class KeyMeter:

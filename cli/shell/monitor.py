@@ -53,7 +53,7 @@ class ClusterMonitor:
         self._poller: BlockingClient | None = None
         """The connection that asks for the primaries."""
         self._poller_label = b""
-        """Its address as MONITOR prints it, so that its commands can be hidden."""
+        """The poller's address as MONITOR prints it, so that its commands can be hidden."""
 
     def replies(self) -> Iterator[Frame]:
         """Yield OK, and then the monitored commands. A node's refusal is yielded too, and ends them."""
