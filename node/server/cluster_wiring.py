@@ -18,9 +18,9 @@ from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shard_queries.coordinator import ShardQueries
 from shoal.node.server.cluster.trial_login import TrialLogin
+from shoal.node.server.conditions import health_check
+from shoal.node.server.conditions.table import CONDITIONS
 from shoal.node.server.durable.durable_mode import DurableMode
-from shoal.node.server.reasons import health_check
-from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.server import Server
 from shoal.node.server.state.context import ServerContext
 
@@ -43,7 +43,7 @@ def join_cluster(
     data_shard = server.replication.provenance.recorded_shard
     dataset = KeyCounts(server.keyspace, server.config)
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
-    health = partial(health_check.check, [each for each in REASONS if each.health], server)
+    health = partial(health_check.check, [each for each in CONDITIONS if each.health], server)
     server.cluster = ClusterMode(
         server.context,
         machine,

@@ -2,7 +2,7 @@
 
 Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
 not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it.
-A gate that keeps a node from serving takes its condition from `reasons/table.py`, so that operators see it.
+A gate that keeps a node from serving takes its `when` from `conditions/table.py`, so that operators see it.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.handing_back import NO_PRIMARY
 from shoal.node.server.clients.own_database import MAY_LEAVE_DATABASE
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
+from shoal.node.server.conditions import table as conditions
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
 from shoal.node.server.gate_checks import LOADING, LOGINS, NOT_CAUGHT_UP, GateChecks
-from shoal.node.server.reasons import table as reasons
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
@@ -99,7 +99,7 @@ GATES = (
          when=lambda g: g.is_durable, script=None,
          client=lambda c: c.skips_confirmation or c.has_silent_command or c.reply_mode is not ReplyMode.ON),
     Gate("data in doubt", ALL, GateChecks.check_durable,
-         when=reasons.IN_DOUBT.when, script=None),
+         when=conditions.IN_DOUBT.when, script=None),
 
     Gate(SLOT, lambda command: command.uses_database or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
@@ -110,14 +110,14 @@ GATES = (
          GateChecks.check_covered, when=lambda g: g.served, client=lambda c: c.is_link, script=None),
 
     Gate("not caught up", lambda command: uses_keys(command) and command.spec.name not in REPAIRS,
-         NOT_CAUGHT_UP, when=reasons.CATCHING_UP.when, script=None),
+         NOT_CAUGHT_UP, when=conditions.CATCHING_UP.when, script=None),
     Gate("repair before catching up", lambda command: command.spec.name in REPAIRS, GateChecks.check_repair,
-         when=reasons.CATCHING_UP.when, script=None),
+         when=conditions.CATCHING_UP.when, script=None),
 
     Gate("eviction", ALL, GateChecks.make_room,
          when=lambda g: g.config.maxmemory and not g.is_script_suspended, script=None, is_compiled=True),
     Gate("out of memory", having(Flag.DENYOOM), OOM,
-         when=reasons.MEMORY_FULL.when,
+         when=conditions.MEMORY_FULL.when,
          script=InScript(SAME, "OOM allow-oom flag is not set on the script, can not run it when used memory"
                                " > 'maxmemory'",
                          lambda run: not (run.wrote or run.script.flags & ScriptFlag.ALLOW_OOM), rank=6)),
@@ -129,13 +129,13 @@ GATES = (
          CANNOT_SAVE + "Commands that may modify the data set are disabled, because this instance is"
          " configured to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error"
          " option). Please check the Redis logs for details about the RDB error.",
-         when=lambda g: g.is_primary and reasons.FAILED_SNAPSHOT.when(g),
+         when=lambda g: g.is_primary and conditions.FAILED_SNAPSHOT.when(g),
          script=until_first_write(
              CANNOT_SAVE + "Writable scripts are blocked. Use 'no-writes' flag for read only scripts.")),
     Gate("failed AOF", WRITES, "MISCONF Errors writing to the AOF file: {gates.aof_error}",
-         when=lambda g: g.is_primary and reasons.FAILED_AOF.when(g), script=until_first_write()),
+         when=lambda g: g.is_primary and conditions.FAILED_AOF.when(g), script=until_first_write()),
     Gate("too few replicas", WRITES, "NOREPLICAS Not enough good replicas to write.",
-         when=reasons.TOO_FEW_REPLICAS.when,
+         when=conditions.TOO_FEW_REPLICAS.when,
          script=until_first_write()),
     Gate("unconfirmed read", is_about_keys, "NOREPLICAS Not enough good replicas to confirm a read.",
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
@@ -144,24 +144,24 @@ GATES = (
          client=lambda c: c.subscriptions is not None, script=None, on_entry=True),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-         when=lambda g: reasons.NOT_IN_SYNC.when(g) and not g.config.replica_serve_stale_data,
+         when=lambda g: conditions.NOT_IN_SYNC.when(g) and not g.config.replica_serve_stale_data,
          script=InScript("ERR Can not execute the command on a stale replica", SAME, rank=1)),
     Gate("loading", lacking(Flag.LOADING), LOADING,
-         when=reasons.LOADING.when, script=None),
+         when=conditions.LOADING.when, script=None),
     Gate("loading beside the old data", having(Flag.NO_ASYNC_LOADING), LOADING,
          when=lambda g: g.async_loading and not g.loading, script=None),
     Gate("replica's link", having(Flag.READONLY | Flag.WRITE | Flag.MAY_REPLICATE),
          "ERR Replica can't interact with the keyspace",
          client=lambda c: c.is_replica_link, script=None),
     Gate("busy script", lacking(Flag.ALLOW_BUSY), GateChecks.check_busy,
-         when=reasons.BUSY.when, script=None),
+         when=conditions.BUSY.when, script=None),
 
     # Unlike in Redis, an operator can end a pause that is too long.
     Gate("pause", all_but("CLIENT|UNPAUSE", "PLAIN-ENTRY", "PLAIN-LINK", "PLAIN-PART"),
          GateChecks.hold_for_pause,
          when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
     Gate("handoff", ALL, GateChecks.hold_leaving,
-         when=reasons.HANDOFF.when, script=None),
+         when=conditions.HANDOFF.when, script=None),
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
          GateChecks.hold_leaving,
          when=lambda g: g.migrating_keys, script=None),

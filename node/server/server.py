@@ -30,6 +30,7 @@ from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.scan_tickets import ScanTickets
+from shoal.node.server.conditions.reporting import ConditionLog
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.extensions import add_subscribers
 from shoal.node.server.dispatch import Dispatcher
@@ -50,7 +51,6 @@ from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
-from shoal.node.server.reasons.reporting import ReasonLog
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
@@ -132,7 +132,7 @@ class Server:
             self._create_shared_state()
         self.plain_ports: list[PlainPort] = []
         """Empty until the plain port opens."""
-        self._reason_log = ReasonLog(self)
+        self._condition_log = ConditionLog(self)
         self.jobs = Schedule(self.gates, self._list_jobs())
         self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
         add_subscribers(self.keyspace)
@@ -362,7 +362,7 @@ class Server:
         self.memory.tick()
         self.context.active_clients.tick()
         self.replication.tick(steady_ms)
-        self._reason_log.tick(steady_ms)
+        self._condition_log.tick(steady_ms)
         if self.cluster is not None:
             self.follow_cluster()
 

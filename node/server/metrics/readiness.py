@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from shoal.node.server.cluster.single_shard.command_check import why_unavailable
-from shoal.node.server.reasons.reason import Stops
-from shoal.node.server.reasons.reporting import current
+from shoal.node.server.conditions.condition import Stops
+from shoal.node.server.conditions.reporting import active_conditions
 from shoal.node.server.server import Server
 
 
@@ -13,9 +13,10 @@ def why_not_ready(server: Server) -> str | None:
 
     A node that refuses only writes, because its memory or disk is full, is ready: it still serves reads.
     """
-    return next(
-        (text for reason, text in current(server) if reason.stops in (Stops.KEYS, Stops.ROLLOUT)), None
-    )
+    for condition, message in active_conditions(server):
+        if condition.stops in (Stops.KEYS, Stops.ROLLOUT):
+            return message
+    return None
 
 
 def why_not_primary(server: Server) -> str | None:

@@ -20,8 +20,8 @@ from shoal.cluster.reports import cluster_nodes
 from shoal.cluster.slot_sets import ALL_SLOTS, slots_of
 from shoal.node.server.commands.cluster_mode.cluster import cluster_info_text
 from shoal.node.server.commands.monitoring.info_sections import info_text
+from shoal.node.server.conditions import reporting
 from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, SLOT
-from shoal.node.server.reasons import reporting
 from tests.sim.checkers import Checker, Violation
 from tests.sim.nodes.node import PORT, Node
 

@@ -9,10 +9,10 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cluster.settings import Layout
+from shoal.node.server.conditions.condition import Stops
+from shoal.node.server.conditions.reporting import active_conditions
+from shoal.node.server.conditions.table import CONDITIONS
 from shoal.node.server.metrics.readiness import why_not_ready
-from shoal.node.server.reasons.reason import Stops
-from shoal.node.server.reasons.reporting import current
-from shoal.node.server.reasons.table import REASONS
 from tests.sim.durable.test_durable import KEY, cut_replication, send
 from tests.sim.failover.test_resignation import (
     ENDLESS,
@@ -327,7 +327,7 @@ def target_that_dies_in_a_handoff():
 
 
 def test_each_reason_has_a_scenario():
-    assert {name for each in SCENARIOS for name in each.values[1]} == {reason.name for reason in REASONS}
+    assert {name for each in SCENARIOS for name in each.values[1]} == {reason.code for reason in CONDITIONS}
 
 
 @pytest.mark.parametrize(("scenario", "names", "cause", "advice"), SCENARIOS)
@@ -337,7 +337,7 @@ def test_the_printed_cure_works(scenario, names, cause, advice):
     cluster.run_until(
         lambda: all(logged(cluster, f"{node} Not in full service ({n})") for n in names), "it logs"
     )
-    reasons = {reason.name: reason.stops for reason, _ in current(node.server)}
+    reasons = {reason.code: reason.stops for reason, _ in active_conditions(node.server)}
     assert reasons.keys() >= set(names)
     assert bool(why_not_ready(node.server)) == bool({Stops.KEYS, Stops.ROLLOUT} & set(reasons.values()))
     try:
@@ -348,7 +348,7 @@ def test_the_printed_cure_works(scenario, names, cause, advice):
     with pytest.raises(StopIteration):
         steps.send(printed)
     cluster.run_until(
-        lambda: not any(any(current(each.server)) for each in cluster.alive), "no reason is left"
+        lambda: not any(any(active_conditions(each.server)) for each in cluster.alive), "no reason is left"
     )
     for slot in (0, 8000, 16383):
         assert cluster.ask(cluster.owner_of(slot), "SET", tag_of(slot), "after") == "OK"

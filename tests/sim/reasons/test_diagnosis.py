@@ -5,8 +5,8 @@ import pytest
 from shoal.cli.diagnosis import rules
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.node.server.conditions import reporting
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
-from shoal.node.server.reasons import reporting
 from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
 from tests.sim.durable.test_durable import KEY

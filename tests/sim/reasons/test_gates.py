@@ -3,9 +3,9 @@
 import pytest
 
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.server.conditions.table import CONDITIONS
 from shoal.node.server.config.config import Config
 from shoal.node.server.gate_table import GATES
-from shoal.node.server.reasons.table import REASONS
 from shoal.node.server.state.gates import Gates
 
 BY_ROLE = {"read-only replica", "unconfirmed read", "loading beside the old data"}
@@ -18,7 +18,7 @@ def test_each_gate_with_an_error_closes_only_while_a_reason_holds():
     conditions = [name for name, value in vars(Gates).items() if value in (None, True, False, "")]
     config, closed = Config(replica_serve_stale_data=False), set(BY_ROLE)
     at_rest = Gates(GATES, config, Keyspace(1))
-    reasons = [reason for reason in REASONS if not reason.when(at_rest)]
+    reasons = [reason for reason in CONDITIONS if not reason.when(at_rest)]
     for name in conditions:
         gates = Gates(GATES, config, Keyspace(1))
         setattr(gates, name, not getattr(gates, name))

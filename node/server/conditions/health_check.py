@@ -1,0 +1,100 @@
+"""Derives a node's health from its conditions. The node reports it to its peers.
+
+If the result has a `why_not_serving`, a primary hands over: see `shoal.cluster.failover.resignation`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.cluster.events import HealthChanged
+from shoal.cluster.settings import max_busy_seconds
+from shoal.cluster.state.health import Health
+from shoal.node.server.conditions.condition import Condition, ServerParts
+
+HEALTHY = HealthChanged()
+
+
+def check(conditions: Iterable[Condition], server: ServerParts) -> HealthChanged:
+    """Return the worst health among the active conditions. This runs in each tick.
+
+    A local fault takes precedence over being cut off from other nodes.
+    """
+    reports = [each.health(server) for each in conditions if each.health and each.describe(server)]
+    unhealthy = [report for report in reports if report.health is not Health.OK]
+    local_faults = [report for report in unhealthy if report.health is not Health.CUT_OFF]
+    if not local_faults:
+        return unhealthy[0] if unhealthy else HEALTHY
+    worst = max(report.health for report in local_faults)
+    if server.gates.pause.shutdown_until_ms:
+        return HealthChanged(worst)  # the shutdown runs its own failover
+    why = next((report.why_not_serving for report in local_faults if report.why_not_serving), "")
+    return HealthChanged(worst, why)
+
+
+def delayed(server: ServerParts) -> HealthChanged:
+    return HealthChanged(Health.DELAYED)
+
+
+def in_script(server: ServerParts) -> HealthChanged:
+    """Rate a busy script: the node is stuck once the script exceeds the time limit of any command.
+
+    A script in the debugger waits for an operator, and has no limit.
+    """
+    scripts = server.scripts
+    cluster = server.cluster
+    assert cluster is not None
+    is_running = scripts.busy is not None and scripts.calls.debugger is None
+    if is_running and scripts.suspension.elapsed_ms > 1000 * max_busy_seconds(cluster.settings):
+        return HealthChanged(Health.STUCK, "a script does not end")
+    return HealthChanged(Health.IN_SCRIPT if scripts.has_unfinished_writes else Health.DELAYED)
+
+
+def failed_aof(server: ServerParts) -> HealthChanged:
+    return HealthChanged(Health.DISK_ERROR, f"it cannot write the AOF: {server.gates.aof_error}")
+
+
+def failed_snapshot(server: ServerParts) -> HealthChanged:
+    return HealthChanged(Health.DISK_ERROR, "it cannot save a snapshot")
+
+
+def failed_rewrite(server: ServerParts) -> HealthChanged:
+    return HealthChanged(Health.DISK_ERROR)
+
+
+def unsaved(server: ServerParts) -> HealthChanged:
+    """Rate a node that cannot save nodes.conf.
+
+    A primary hands over only if it must save its term or its position before it can confirm writes.
+    """
+    assert server.cluster is not None
+    terms = server.cluster.machine.terms
+    may_confirm = server.replication.markers.may_confirm and not server.gates.lacks_durable_replicas
+    if terms is None or (terms.leading is not None and may_confirm):
+        return HealthChanged(Health.UNSAVED)
+    why = f"durable mode needs nodes.conf, which it cannot save: {server.cluster.save_error}"
+    return HealthChanged(Health.UNSAVED, why)
+
+
+def catching_up(server: ServerParts) -> HealthChanged:
+    return _cut_off(server, "it cannot catch up with the shared state")
+
+
+def without_replicas(server: ServerParts) -> HealthChanged:
+    """Rate a durable primary as cut off if no replica is linked, although enough run to replace it."""
+    assert server.cluster is not None
+    running = sum(node.is_working for node in server.cluster.view.myself.replicas)
+    is_alone = server.gates.cannot_confirm and not server.replication.stream.attached
+    if is_alone and running > server.cluster.settings.durable_replicas:
+        return _cut_off(server, "no replica can link to it")
+    return HEALTHY
+
+
+def _cut_off(server: ServerParts, why: str) -> HealthChanged:
+    """Return CUT_OFF for a primary, unless the whole cluster is down or starting, which is not its fault."""
+    assert server.cluster is not None
+    view = server.cluster.view
+    should_serve = view.myself.owns_slots and view.state_ok and view.has_heard_from_majority()
+    if not should_serve:
+        return HEALTHY
+    return HealthChanged(Health.CUT_OFF, why, is_unlinked=not server.replication.stream.attached)

@@ -1,0 +1,236 @@
+"""The messages and remedies of `table.py` that depend on the node's state.
+
+A function for a message returns an empty string while its condition is not active.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from shoal.cluster.settings import IF_GONE
+from shoal.node.server.conditions.condition import ServerParts
+from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.link_login import DENIED
+from shoal.node.server.state.link_proof import DIFFERENT
+
+if TYPE_CHECKING:
+    from shoal.node.server.cluster.cluster_mode import ClusterMode
+
+_START_EMPTY = "move its folder aside and restart it"
+PEER_LOGIN = (
+    "Set masteruser and masterauth to a login of the other nodes that may run ACL SETUSER, and open their"
+    " client ports."
+)
+
+
+def in_cluster(text: Callable[[ServerParts, ClusterMode], str]) -> Callable[[ServerParts], str]:
+    """Decorate a message that applies only in cluster mode, and pass it the cluster."""
+    return lambda server: "" if server.cluster is None else text(server, server.cluster)
+
+
+# Membership
+
+
+@in_cluster
+def outside(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a self-managing node that has neither bootstrapped nor joined a cluster."""
+    if not cluster.machine.is_outside:
+        return ""
+    obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.founding_obstacle
+    return f"outside any cluster: {obstacle or 'it asks its seeds'}"
+
+
+@in_cluster
+def outside_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    if cluster.view.myself.slot_count:
+        return f"To let it join without its keys, {_START_EMPTY}."
+    if len(server.context.keyspace):
+        return (
+            f"To let it join without its keys, {_START_EMPTY}. Only if its seeds lead to no cluster, make it"
+            " one with CLUSTER ADDSLOTSRANGE 0 16383."
+        )
+    if cluster.view.was_reset:
+        return "Stop it. To use it again, send it CLUSTER RESET HARD."
+    if cluster.machine.stays_aside:
+        return f"To let it join, {_START_EMPTY}."
+    remedy = "Remove that obstacle. The node then founds a cluster, or joins one, by itself."
+    if cluster.view.spec is not None or cluster.view.promises.plans:
+        remedy += " If the nodes that it waits for are gone for good, send it CLUSTER RESET HARD."
+    return remedy
+
+
+@in_cluster
+def forgotten(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a node that the others have removed with CLUSTER FORGET."""
+    return "the cluster has forgotten this node" if cluster.machine.is_forgotten else ""
+
+
+@in_cluster
+def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    me = cluster.view.myself
+    if not (me.slot_count or (me.is_primary and cluster.view.importing)):
+        return "Wait. It returns by itself after cluster-blacklist-ttl."
+    drop = _START_EMPTY if me.slot_count or server.gates.is_durable else "send it FLUSHALL"
+    return (
+        f"It stays out while it has keys or slots. If they are outdated, {drop}. If they are the only copies,"
+        " add it with CLUSTER MEET."
+    )
+
+
+@in_cluster
+def empty_primary(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a primary that lost data in a restart, and must not overwrite its replicas' copies."""
+    if not cluster.view.spares_replicas:
+        return ""
+    how = "with old data" if len(server.context.keyspace) else "empty"
+    return f"restarted {how}, and waits for a replica to take over"
+
+
+def empty_primary_remedy(server: ServerParts) -> str:
+    remedy = "Start its replicas. If none takes over, send CLUSTER FAILOVER FORCE to the most recent one."
+    return f"{remedy} {IF_GONE}" if server.context.config.cluster_layout else remedy
+
+
+@in_cluster
+def cluster_down(server: ServerParts, cluster: ClusterMode) -> str:
+    return "" if cluster.view.state_ok else "the cluster is down"
+
+
+@in_cluster
+def no_contact(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a restarted node that has not heard from a quorum yet.
+
+    For one node timeout after a restart, the cluster state may be ok although no other node answers.
+    """
+    view = cluster.view
+    is_unheard = view.state_ok and not view.has_heard_from_majority()
+    return f"no contact with the majority of the {view.voters.name} yet" if is_unheard else ""
+
+
+@in_cluster
+def rollout(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report why a rolling restart must not move on to the next node yet."""
+    return cluster.machine.rollout_obstacle
+
+
+# Shared state
+
+
+@in_cluster
+def catching_up_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    missing = server.shared_state.peers.describe_missing()
+    remedy = "Give it their cluster-secret." if DIFFERENT in missing else PEER_LOGIN
+    if DENIED in missing:
+        remedy += " If its password is the new one, add that on another node with ACL SETUSER."
+    return f"It needs a majority of the voters ({missing}). Start those that are down. {remedy}"
+
+
+@in_cluster
+def not_sharing(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report peers that refuse to exchange the shared state, such as ACL users.
+
+    A peer that is only down or slow is not reported, because it catches up by itself.
+    """
+    missing = server.shared_state.peers.describe_missing()
+    is_refused = DENIED in missing or "max number of clients" in missing
+    return f"the last exchange of shared state has failed: {missing}" if is_refused else ""
+
+
+# Replication
+
+
+@in_cluster
+def no_primary(server: ServerParts, cluster: ClusterMode) -> str:
+    return "the address of the primary is unknown" if cluster.view.myself.is_replica else ""
+
+
+@in_cluster
+def recovering(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a durable node whose restart may have lost writes that it had confirmed."""
+    terms = cluster.machine.terms
+    return "may lack confirmed writes" if terms is not None and terms.is_recovering else ""
+
+
+@in_cluster
+def outside_primary(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report an owner of slots that replicates from an external server."""
+    is_following = cluster.view.myself.owns_slots and not cluster.save_error
+    return "follows a server outside the cluster" if is_following else ""
+
+
+@in_cluster
+def loading_replica(server: ServerParts, cluster: ClusterMode) -> str:
+    replicas = cluster.loading_replicas
+    awaited = replicas.awaited if replicas is not None else []
+    return f"waits for its replica {awaited[0].id}, which may be loading newer data" if awaited else ""
+
+
+def cannot_keep_copy(server: ServerParts) -> str:
+    """Report a replica that puts off a full sync, because it cannot back up the keys that it would lose."""
+    has_failed = server.replication.last_copy.failures
+    return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
+
+
+def in_doubt(server: ServerParts) -> str:
+    """Report why a durable primary cannot prove that its data is current."""
+    problem = server.gates.durability_problem
+    return problem[0].lower() + problem[1:]
+
+
+def too_few_replicas(server: ServerParts) -> str:
+    """Report missing replicas, except on a node that gets no writes, such as a spare or a witness."""
+    view = server.cluster.view if server.cluster is not None else None
+    gets_writes = view is None or view.myself.slot_count or view.importing or view.handoffs
+    return "too few replicas are in sync to accept writes" if gets_writes else ""
+
+
+def replicas_remedy(server: ServerParts) -> str:
+    config = server.context.config
+    if server.gates.is_durable and not config.cluster_durable_replicas:
+        return "Set cluster-durable-replicas on it, as on the other nodes of its shard."
+    remedy = "Start or reconnect the other nodes of its shard."
+    if server.gates.lacks_good_replicas:
+        return f"{remedy} To write without them, send it CONFIG SET min-replicas-to-write 0."
+    return f"{remedy} If one is lost, start a spare." if config.cluster_layout else remedy
+
+
+def overdue_handoff(server: ServerParts) -> str:
+    is_overdue = server.context.keyspace.steady_ms >= server.gates.handoff_deadline_ms
+    return "the handoff of migrating slots does not end" if is_overdue else ""
+
+
+# Disk, connections and scripts
+
+
+def writing_aof(server: ServerParts) -> str:
+    """Report a replica whose AOF does not hold the data of its full sync yet.
+
+    If it took over now and then crashed, it would restart from outdated files.
+    """
+    return "writing the AOF after a full sync" if server.aof.state is AofMode.WAITING else ""
+
+
+def failed_aof(server: ServerParts) -> str:
+    return f"cannot write the AOF: {server.gates.aof_error}"
+
+
+def failed_rewrite(server: ServerParts) -> str:
+    has_failed = server.aof.state is AofMode.WAITING and not server.aof.last_rewrite_ok
+    return "cannot create the AOF" if has_failed else ""
+
+
+@in_cluster
+def unsaved(server: ServerParts, cluster: ClusterMode) -> str:
+    return cluster.save_error and f"cannot save nodes.conf: {cluster.save_error}"
+
+
+def max_clients(server: ServerParts) -> str:
+    is_full = len(server.context.sessions) >= server.context.config.maxclients
+    return "maxclients is reached, so clients and other nodes cannot connect" if is_full else ""
+
+
+def script_remedy(server: ServerParts) -> str:
+    if server.scripts.has_unfinished_writes:
+        return "Wait for it. It has written, so only SHUTDOWN NOSAVE stops it."
+    return "Wait for it, or send SCRIPT KILL. For a function, that is FUNCTION KILL."

@@ -1,0 +1,101 @@
+"""Every condition that keeps a node from serving, with its remedy. Causes come before their consequences.
+
+`Condition` explains the columns. A condition that closes a gate is bound to a name, for `gate_table.py`.
+"""
+
+from __future__ import annotations
+
+from shoal.node.server.conditions import health_check as health
+from shoal.node.server.conditions import messages
+from shoal.node.server.conditions.condition import Condition, Stops
+
+_FIX_DISK = "Free space in its data directory, or correct the permissions."
+_START_NODES = "Start the missing nodes, or restore the cluster bus."
+
+# fmt: off
+CONDITIONS = (
+    (LOADING := Condition(
+        "loading", Stops.KEYS, "loading the dataset", "Wait until it has loaded.",
+        when=lambda g: g.loading, health=health.delayed)),
+    Condition(
+        "shutting-down", Stops.KEYS, "shutting down", "Start it again, or send it SHUTDOWN ABORT.",
+        when=lambda g: g.pause.shutdown_until_ms, health=health.delayed),
+    (BUSY := Condition(
+        "busy-script", Stops.KEYS, "busy with a script", messages.script_remedy,
+        when=lambda g: g.is_script_suspended, health=health.in_script)),
+
+    Condition("no-cluster-yet", Stops.KEYS, messages.outside, messages.outside_remedy),
+    Condition("forgotten", Stops.KEYS, messages.forgotten, messages.forgotten_remedy),
+    Condition("empty-primary", Stops.KEYS, messages.empty_primary, messages.empty_primary_remedy),
+    Condition(
+        "loading-replica", Stops.KEYS, messages.loading_replica,
+        "Wait until it has loaded. To serve this node's data now, stop that replica."),
+    Condition("cluster-down", Stops.KEYS, messages.cluster_down, _START_NODES),
+    Condition("no-contact", Stops.ROLLOUT, messages.no_contact, _START_NODES),
+    (CATCHING_UP := Condition(
+        "catching-up", Stops.KEYS, "catching up with the shared state", messages.catching_up_remedy,
+        when=lambda g: g.awaits_records and not g.loading, health=health.catching_up)),
+
+    Condition("no-primary", Stops.ROLLOUT, messages.no_primary, _START_NODES, when=lambda g: g.is_primary),
+    Condition(
+        "cannot-keep-copy", Stops.ROLLOUT, messages.cannot_keep_copy,
+        "Move the files *.kept-* out of its data directory, and free space there. To drop those keys instead,"
+        " send it CONFIG SET replica-kept-copies 0.",
+        when=lambda g: g.is_primary_link_down),
+    Condition("recovering", Stops.ROLLOUT, messages.recovering, messages.replicas_remedy),
+    (NOT_IN_SYNC := Condition(
+        "not-in-sync", Stops.ROLLOUT, "not in sync with the primary",
+        "Wait for the sync. If none begins, start its primary, and check masterauth and the network.",
+        when=lambda g: g.is_primary_link_down)),
+    Condition(
+        "writing-aof", Stops.ROLLOUT, messages.writing_aof, "Wait until it is written.",
+        when=lambda g: not g.is_primary),
+    Condition(
+        "rollout", Stops.ROLLOUT, messages.rollout,
+        "Wait, and stop no other node. If this lasts, start the missing nodes, or end the layout's pause."),
+
+    (FAILED_AOF := Condition(
+        "failed-aof", Stops.SOME, messages.failed_aof, _FIX_DISK,
+        when=lambda g: g.aof_error is not None, health=health.failed_aof)),
+    (FAILED_SNAPSHOT := Condition(
+        "failed-snapshot", Stops.SOME, "cannot save a snapshot", f"{_FIX_DISK} Then send it BGSAVE.",
+        when=lambda g: g.cannot_save, health=health.failed_snapshot)),
+    Condition(
+        "failed-rewrite", Stops.BACKGROUND, messages.failed_rewrite, _FIX_DISK, health=health.failed_rewrite),
+    Condition("failed-nodes-conf", Stops.BACKGROUND, messages.unsaved, _FIX_DISK, health=health.unsaved),
+    (MEMORY_FULL := Condition(
+        "memory-full", Stops.SOME, "maxmemory is reached, and no key may be evicted",
+        "Raise maxmemory, choose a maxmemory-policy that evicts, or delete keys.",
+        when=lambda g: g.is_out_of_memory)),
+    Condition(
+        "max-clients", Stops.SOME, messages.max_clients,
+        "Close connections, or raise maxclients with CONFIG SET, which needs no other node."),
+
+    # These leave a primary ready. Its pops wait, and a load balancer would close their connections.
+    (IN_DOUBT := Condition(
+        "data-in-doubt", Stops.SOME, messages.in_doubt, messages.replicas_remedy,
+        when=lambda g: g.durability_problem, health=health.without_replicas)),
+    (TOO_FEW_REPLICAS := Condition(
+        "too-few-replicas", Stops.SOME, messages.too_few_replicas, messages.replicas_remedy,
+        when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas))),
+
+    Condition(
+        "outside-primary", Stops.SOME, messages.outside_primary,
+        "To accept writes, send it REPLICAOF NO ONE.",
+        when=lambda g: not g.is_primary),
+    Condition(
+        "paused", Stops.SOME, "CLIENT PAUSE holds commands", "Wait, or send it CLIENT UNPAUSE.",
+        when=lambda g: g.pause.operator_until_ms, health=health.delayed),
+    Condition(
+        "handing-over", Stops.SOME, "writes wait for a manual failover",
+        "Wait for its end. Outside a cluster, FAILOVER ABORT ends it.",
+        when=lambda g: g.pause.failover_until_ms),
+    (HANDOFF := Condition(
+        "handoff", Stops.SOME, messages.overdue_handoff, "Start or reconnect the nodes of both shards.",
+        when=lambda g: g.paused_slots)),
+    Condition(
+        "not-sharing", Stops.BACKGROUND, messages.not_sharing,
+        f"{messages.PEER_LOGIN} Then repeat the change.",
+        when=lambda g: g.shares_state and not g.awaits_records),
+)
+# fmt: on
