@@ -39,6 +39,8 @@ class Socket:
         self.on_close: Callable[[], None] = _ignore
         self.is_open = True
         self.is_refused = self.was_reset = self.is_at_eof = False
+        self.has_dialed = False
+        """Whether this end has opened the connection."""
         self.is_late = False
         """Whether its output is held up on the way. That output outlasts even a power failure."""
         self.stream: Any = None
@@ -140,18 +142,20 @@ class Network:
         self.on_send: Callable[[Socket, object], None] = _ignore
         self._cuts: list[set[Path]] = []
         self._blocked: set[Path] = set()
+        self._refused: set[Path] = set()
         self._without_power: set[str] = set()
         self._without_proxy: set[str] = set()
 
     def connect(self, host: str, address: Address) -> Socket:
         near, far = Socket(self, host, address[1]), Socket(self, *address)
         near.peer, far.peer = far, near
+        near.has_dialed = True
         self.sockets[near] = None
         near.send(_CONNECT)
         return near
 
     def listener_for(self, socket: Socket) -> Callable[[Socket], None] | None:
-        if self._without_proxy.isdisjoint((socket.host, socket.peer.host)):
+        if self._without_proxy.isdisjoint((socket.host, socket.peer.host)) and not self._refuses(socket.peer):
             return self.listeners.get((socket.host, socket.port))
         return None
 
@@ -192,6 +196,20 @@ class Network:
         self._cuts = [] if cut is None else [other for other in self._cuts if other is not cut]
         self._blocked = set().union(*self._cuts)
         self._release()
+
+    def refuse(self, paths: set[Path]) -> None:
+        """Reset the connections that were opened along these paths, and refuse new ones."""
+        self._refused |= paths
+        for socket in list(self.sockets):
+            if socket.has_dialed and self._refuses(socket):
+                socket.reset()
+
+    def stop_refusing(self, paths: set[Path]) -> None:
+        self._refused -= paths
+
+    def _refuses(self, dialer: Socket) -> bool:
+        path = dialer.host, dialer.peer.host
+        return not self._refused.isdisjoint(((*path, None), (*path, dialer.port)))
 
     def deliver_late(self, sockets: Iterable[Socket]) -> None:
         for socket in sockets:

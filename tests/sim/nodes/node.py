@@ -75,7 +75,7 @@ class Node:
 
     @property
     def is_responsive(self) -> bool:
-        return self.is_alive and not self.process.is_paused
+        return self.is_alive and not (self.process.is_paused or self.process.is_blocked)
 
     @property
     def is_stopping(self) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from random import Random
 from types import SimpleNamespace
@@ -35,6 +36,7 @@ from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, Storage
 from tests.sim.nodes.streams import Poller, Stream
 from tests.sim.nodes.system import SimulatedSystem
 from tests.sim.nodes.tasks import Nursery, Task
+from tests.sim.nodes.threads import Thread
 
 if TYPE_CHECKING:
     from tests.sim.nodes.node import Node
@@ -61,6 +63,10 @@ class Process:
         builtin_commands.load()
         self.node, self.scheduler = node, node.network.scheduler
         self.is_alive, self.is_paused = True, False
+        self.is_blocked = False
+        """Whether the main thread waits for a hung disk."""
+        self.threads: list[Thread] = []
+        """Those that may have blocked."""
         self._postponed: deque[Callable[[], None]] = deque()
         self._is_turn_scheduled = False
         self._alarm_ms = 0
@@ -83,28 +89,69 @@ class Process:
     def end(self) -> None:
         self.is_alive = False
         self.disk.storage = Storage()  # a killed process runs no `finally` blocks, but its coroutines will
+        if self.threads:
+            self.scheduler.after(0, self._end_threads)
+
+    def _end_threads(self) -> None:
+        """Unwind the blocked threads, because the garbage collector cannot free them."""
+        for thread in self.threads:
+            if not thread.dead:
+                with suppress(Killed):
+                    thread.advance()
 
     def resume(self) -> None:
         self.is_paused = False
-        while self._postponed and not self.is_paused:
+        self._run_postponed()
+
+    def _run_postponed(self) -> None:
+        while self._postponed and not (self.is_paused or self.is_blocked):
             self.run(self._postponed.popleft())
 
     def run(self, action: Callable[[], object]) -> None:
         """Run an action now, after the pause, or never if the process is dead."""
         if not self.is_alive:
             return
-        if self.is_paused:
+        if self.is_paused or self.is_blocked:
             self._postponed.append(action)
             return
         previous, running.process = running.process, self
         try:
-            action()
+            if self.node.storage.is_hung and previous is not self:
+                self._run_until_blocked(Thread(action))
+            else:
+                action()
         except Killed:
             pass
         except CannotPersist:
             self.node.exit()
         finally:
             running.process = previous
+
+    def _run_until_blocked(self, main: Thread) -> None:
+        if main.advance():
+            return
+        self.node.log("blocks in an fsync")
+        self.is_blocked = True
+        self.threads.append(main)
+        self.node.storage.after_hang.append(partial(self._unblock, main, Task.current))
+        self._beat(main, self.scheduler.now)
+
+    def _unblock(self, main: Thread, task: Task) -> None:
+        def finish() -> None:
+            Task.current = task
+            self._run_until_blocked(main)
+
+        self.is_blocked = False
+        self._postponed.appendleft(finish)
+        self._run_postponed()
+
+    def _beat(self, main: Thread, since_ms: int) -> None:
+        """Do the work of the heartbeat's thread while the main thread is blocked."""
+        heartbeat = self.runtime.cluster_driver._heartbeat
+        if heartbeat is not None and self.is_alive and not main.dead:
+            if not self.is_paused:
+                heartbeat.beat((self.scheduler.now - since_ms) / 1000)
+            self.scheduler.after(int(1000 * heartbeat.interval_seconds), partial(self._beat, main, since_ms))
 
     def later(self, delay_ms: int, action: Callable[[], object]) -> None:
         self.scheduler.after(delay_ms, partial(self.run, action))

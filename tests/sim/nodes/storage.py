@@ -1,4 +1,4 @@
-"""A disk in memory, behind the runtime's `Disk` interface. It can be full or slow, and can lose power.
+"""A disk in memory, behind the runtime's `Disk` interface. It can be full, slow or hung, and lose power.
 
 A power failure cuts files anywhere after their last fsync, and undoes any number of the latest changes of
 names that no fsync of a directory has covered. As on ext4, those changes reach the disk in order, and a
@@ -20,7 +20,7 @@ from shoal.cluster.nodes_conf.config_file import format_config, parse_config
 from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile
-from tests.sim.nodes import tasks
+from tests.sim.nodes import tasks, threads
 
 LATENCY_MS = 2
 
@@ -39,8 +39,22 @@ class Storage:
         self.free_bytes: int | None = None
         """None means plenty."""
         self.latency_ms = LATENCY_MS
+        self.is_hung = False
+        """Whether each fsync blocks. Writes still reach the kernel's cache."""
+        self.after_hang: list[Callable[[], None]] = []
+        """The actions that wake the blocked threads."""
         self._unsynced_names: list[dict[str, File]] = []
         """The earlier states of `files` that a power failure can bring back."""
+
+    def end_hang(self) -> None:
+        self.is_hung = False
+        while self.after_hang:
+            self.after_hang.pop(0)()
+
+    async def wait_while_hung(self) -> None:
+        while self.is_hung:
+            self.after_hang.append(tasks.Task.current.wake)
+            await tasks.suspend()
 
     def change_names(self) -> dict[str, File]:
         self._unsynced_names.append(self.files.copy())
@@ -141,8 +155,13 @@ class MemoryDisk(Disk):
         self._open[fd].data += data
         return len(data)
 
-    def sync(self, fd: int) -> None:
+    def _before_sync(self) -> None:
+        while self.storage.is_hung:
+            threads.block()
         self._before_change("sync")
+
+    def sync(self, fd: int) -> None:
+        self._before_sync()
         self._open[fd].durable_size = len(self._open[fd].data)
 
     def truncate(self, target: int | Path, size: int) -> None:
@@ -166,7 +185,7 @@ class MemoryDisk(Disk):
             del self.storage.change_names()[str(path)]
 
     def sync_directory(self, path: Path) -> None:
-        self._before_change("sync")
+        self._before_sync()
         self.storage.sync_names()
 
 
@@ -196,6 +215,7 @@ class BackgroundWriter:
 
     async def durable(self) -> None:
         await tasks.sleep(self._disk.storage.latency_ms / 1000)
+        await self._disk.storage.wait_while_hung()
         await self.accepted()
         self._disk.write_all(self._fd, self._queued)
         self._disk.sync(self._fd)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from shoal.node.runtime.system import System
 from tests.sim.nodes import tasks
 from tests.sim.nodes.streams import Poller, Stream
+from tests.sim.nodes.threads import Thread
 
 if TYPE_CHECKING:
     from tests.sim.nodes.node import Node
@@ -51,8 +53,15 @@ class SimulatedSystem(System):
 
     async def run_in_thread(self, function: Callable[..., Any], *args: object) -> Any:
         """The runtime's threads only wait for the disk."""
-        await tasks.sleep(self._node.storage.latency_ms / 1000)
-        return function(*args)
+        storage = self._node.storage
+        await tasks.sleep(storage.latency_ms / 1000)
+        if not storage.is_hung:
+            return function(*args)
+        thread = Thread(partial(function, *args))
+        self._node.process.threads.append(thread)
+        while not thread.advance():
+            await storage.wait_while_hung()
+        return thread.result
 
     async def dial(self, host: str, port: int, tls: None, *, source_ip: str = "") -> Stream:
         host = self._node.host if host == "127.0.0.1" else host

@@ -1,0 +1,92 @@
+"""Faults that leave a node alive but useless. Each lasts until the function that it returns is called.
+
+repair = break_link(primary, replica, PORT)
+cluster.run(10_000)
+repair()
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from tests.sim.nodes.node import Node
+
+Repair = Callable[[], None]
+
+
+def break_link(
+    node: Node, other: Node, port: int | None = None, *, one_way: bool = False, refuses: bool = False
+) -> Repair:
+    """Stall the connections between two nodes, or only those to one port. PORT carries the replication.
+
+    With `refuses`, they are reset, and new ones are refused. With `one_way`, only what `node` sends is
+    stalled, or only the connections that it opens are refused.
+    """
+    network = node.network
+    if not refuses:
+        return partial(network.heal, network.cut([node.host], [other.host], port, one_way=one_way))
+    paths = {(node.host, other.host, port)}
+    if not one_way:
+        paths.add((other.host, node.host, port))
+    network.refuse(paths)
+    return partial(network.stop_refusing, paths)
+
+
+def fill_disk(node: Node) -> Repair:
+    """Make writes to the disk fail. With `appendfsync always`, the node then exits: see `supervise`."""
+    node.storage.free_bytes = 0
+    return partial(setattr, node.storage, "free_bytes", None)
+
+
+def hang_disk(node: Node) -> Repair:
+    """Make each fsync block. On the main thread, that freezes all of the node but its heartbeat."""
+    node.storage.is_hung = True
+    return node.storage.end_hang
+
+
+def supervise(node: Node, *, down_ms: int = 100) -> Repair:
+    """Restart the node within `down_ms` whenever it has ended. The repair leaves it running."""
+    is_active = True
+
+    def watch() -> None:
+        if is_active:
+            start()
+            node.network.scheduler.after(down_ms, watch)
+
+    def start() -> None:
+        if not node.is_alive:
+            node.start()
+
+    def repair() -> None:
+        nonlocal is_active
+        is_active = False
+        start()
+
+    node.network.scheduler.after(down_ms, watch)
+    return repair
+
+
+def crash_in_a_loop(node: Node, *, up_ms: int, down_ms: int = 100) -> Repair:
+    """Kill the node now, and `up_ms` after each restart. The repair leaves it running."""
+    is_active = True
+
+    def crash() -> None:
+        if is_active:
+            if node.is_alive:
+                node.kill()
+            node.network.scheduler.after(down_ms, restart)
+
+    def restart() -> None:
+        if is_active:
+            node.start()
+            node.network.scheduler.after(up_ms, crash)
+
+    def repair() -> None:
+        nonlocal is_active
+        is_active = False
+        if not node.is_alive:
+            node.start()
+
+    crash()
+    return repair
