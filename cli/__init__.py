@@ -9,6 +9,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `throwaway`: `shoal run`.
 - `torture`: testing a cluster under faults.
 - `local`: the processes and files of `shoal up`.
+- `supervisor`: ports, launching and control of local nodes, for all of the above.
 - `repair`, `migration`: repairing and moving slots.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
 - `settings`: comparing and copying the users, functions and directives of nodes.

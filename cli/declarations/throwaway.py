@@ -1,4 +1,4 @@
-"""`shoal run`, and the commands that talk to its owner. Tests call them often, so none loads trio."""
+"""`shoal run`, and the commands that talk to its supervisor. Tests call them often, so none loads trio."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
+from shoal.cli.local.current_run import ENDED, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "plain", "durable", "primaries", "replicas", "node_timeout")
@@ -29,7 +30,8 @@ class Run(Declaration):
             "  shoal run --snapshot seed.rdb --config 'maxmemory 10mb' -- bash",
         )
         parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
-        kind, add = parser.add_mutually_exclusive_group().add_argument, parser.add_argument
+        kind = parser.add_mutually_exclusive_group().add_argument
+        add = parser.add_argument
         kind("--standalone", action="store_true", help="one server without cluster mode (the default)")
         kind("--single-shard", action="store_true", help="one primary with replicas, for any client")
         kind("--cluster", action="store_true", help="a cluster, for cluster clients")
@@ -70,10 +72,10 @@ class _InsideRun(Declaration):
     examples = ""
 
     def add_options(self, parser: ArgumentParser) -> None:
-        """By default it has only --json."""
+        """Add the options besides --json."""
 
     def perform(self, options: Namespace, printer: Printer) -> dict[str, Json] | None:
-        """Returns the fields for --json."""
+        """Run the command, and return the fields for --json."""
         raise NotImplementedError
 
     def add_to(self, commands: Subparsers) -> ArgumentParser:
@@ -151,7 +153,8 @@ class Clock(_InsideRun):
     def perform(self, options: Namespace, printer: Printer) -> None:
         from datetime import datetime
 
-        text, sets = options.time, options.step == "set"
+        text = options.time
+        sets = options.step == "set"
         if options.stopped and not sets:
             raise CliError("--stopped is for shoal clock set")
         is_date = sets and not text.replace(".", "", 1).isdecimal()
@@ -183,7 +186,8 @@ class Wait(_InsideRun):
 
 class _Bare(_InsideRun):
     def __init__(self, name: str, summary: str) -> None:
-        self.name, self.summary = name, summary
+        self.name = name
+        self.summary = summary
 
     def perform(self, options: Namespace, printer: Printer) -> None:
         _ask(self.name)
@@ -207,7 +211,8 @@ class OnNode(_InsideRun):
     """Takes the place of `local.OnNode` inside a run."""
 
     def __init__(self, name: str, summary: str) -> None:
-        self.name, self.summary = name, summary
+        self.name = name
+        self.summary = summary
 
     def add_options(self, parser: ArgumentParser) -> None:
         _add_target(parser)
@@ -232,7 +237,7 @@ def _add_target(parser: ArgumentParser) -> None:
     parser.add_argument("nodes", nargs="*", action=SeedAction, metavar="NODE", help=text)
     parser.add_argument("--primary-of", metavar="KEY", help="in place of NODE: the primary that has this key")
     parser.set_defaults(database=None)
-    add_login_options(parser)  # the door needs none, but a URL or a script for `shoal up` may give them
+    add_login_options(parser)  # unused, but a URL or a script for `shoal up` may give them
 
 
 def _target(options: Namespace) -> dict[str, object]:
@@ -250,6 +255,10 @@ def _count(text: str) -> int | None:
 
 
 def _ask(action: str, **arguments: object) -> Any:
-    from shoal.cli.throwaway.door import ask
+    """Have the run's supervisor call a method of its `Actions`, and return the result. Raises CliError."""
+    from shoal.cli.supervisor import control_socket
 
-    return ask(action, **arguments)
+    folder = run_folder()
+    if folder is None:
+        raise CliError("this command works only inside shoal run, as in: shoal run -- npm test")
+    return control_socket.call(folder, action, arguments, if_gone=ENDED)

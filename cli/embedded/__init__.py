@@ -4,7 +4,7 @@
 - node.py: `shoal.Node`, the public view of a process.
 - process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
 - faults.py, rules.py: faults on single commands, and recordings.
-- directives.py, ports.py: a node's configuration and ports.
+- directives.py: a node's configuration.
 - clock.py, snapshots.py: the nodes' time, and the data that they start with.
 - health.py, administration.py, isolation.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.

@@ -16,12 +16,12 @@ from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.health import find_problem, own_entry, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
-from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import Command
+from shoal.cli.supervisor.ports import reserve_port
 from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT
 from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.info_fields import keys_by_database

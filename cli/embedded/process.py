@@ -17,10 +17,10 @@ from shoal.cli.embedded.clock import Clock, real_seconds, tell_time
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.processes import Child, Launch, own_server, spawn
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.supervisor.processes import Child, Launch, own_server, spawn
 from shoal.cli.topology.info_fields import parse_info
 from shoal.support.own_connections import declare_own
 from shoal.support.systems import CAN_RUN_NODES

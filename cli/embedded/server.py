@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.group import NodeGroup, PathName
-from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
+from shoal.cli.supervisor.ports import reserve_port
 
 if TYPE_CHECKING:
     import redis

@@ -16,11 +16,11 @@ from shoal.cli.backup_files import find_snapshots
 from shoal.cli.embedded.clock import Clock
 from shoal.cli.embedded.directives import Config, render
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.supervisor.ports import reserve_port
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cluster.slots import key_slot
 

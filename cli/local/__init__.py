@@ -7,8 +7,7 @@
 - nodes.py: starting, watching and stopping the server processes.
 - unsaved.py: the nodes that must keep running, because they have the only copy of their data.
 - single_nodes.py: restarting, adding or discarding one node.
-- processes.py, forked_nodes.py: creating those processes, one by one or from a launcher.
-- watchdog.py: stopping them when `shoal up` is killed.
+- watchdog.py: stopping the nodes when `shoal up` is killed.
 - ports.py, certificates.py, plug_ins.py: a node's ports, the files of `--tls`, and where its plug-ins are.
 - default_ports.py: other ports for a new server whose default ones are taken.
 - port_change.py: moving a stopped server to other ports.
@@ -23,8 +22,5 @@
 - log_files.py: reading and merging the nodes' logs.
 - descriptions.py, client_settings.py: parts of the banner that other commands print too.
 
-`cli/embedded/process.py` and `cli/torture/testbed.py` also look after child nodes. Code that needs such
-nodes uses one of the three, and adds no fourth.
-
-This package may import `network` and `topology`. It runs the server as a program and never imports it.
+The processes themselves come from `cli/supervisor/`.
 """

@@ -19,7 +19,6 @@ from shoal.cli.local.input_files import choose_include_folder, with_absolute_fil
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import ServerCommand
 from shoal.cli.local.ports import find_free_ports
-from shoal.cli.local.processes import own_server
 from shoal.cli.local.settings import (
     advice_for_new,
     durable_settings,
@@ -30,6 +29,7 @@ from shoal.cli.local.settings import (
 from shoal.cli.local.state import FIRST_PORT, LocalCluster, default_directory, load_state, node_directory
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, LOCAL_HOST
 from shoal.cli.network.client import Credentials
+from shoal.cli.supervisor.processes import own_server
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 
 DEFAULT_PRIMARIES = 3

@@ -19,7 +19,7 @@ from shoal.cli.local.inventory import is_same_folder, take_inventory
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, is_open, plain_directive
 from shoal.cli.local.state import LocalCluster, default_root
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST
-from shoal.cli.network.port_probe import find_conflict
+from shoal.cli.supervisor.port_probe import find_conflict
 
 _SHIFTS = range(100, 3000, 100)
 """The new ports resemble the usual ones, and a cluster has room to grow."""

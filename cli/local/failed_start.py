@@ -9,7 +9,6 @@ from pathlib import Path
 from shoal.cli.local.folders import delete_certificates, delete_node
 from shoal.cli.local.state import (
     LOG_FILE,
-    OUTPUT_FILE,
     SETTINGS_FILE,
     STATE_FILE,
     LocalCluster,
@@ -18,6 +17,7 @@ from shoal.cli.local.state import (
     node_directory,
     writing_to,
 )
+from shoal.cli.supervisor.launch import OUTPUT_FILE
 
 _KEPT = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
 

@@ -9,15 +9,9 @@ from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local import certificates
-from shoal.cli.local.state import (
-    LOG_FILE,
-    OUTPUT_FILE,
-    SETTINGS_FILE,
-    STATE_FILE,
-    LocalCluster,
-    node_directory,
-)
+from shoal.cli.local.state import LOG_FILE, SETTINGS_FILE, STATE_FILE, LocalCluster, node_directory
 from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
+from shoal.cli.supervisor.launch import OUTPUT_FILE
 
 _OWN_FILES = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
 _TEMPORARY = ("temp-[0-9]*.rdb", "temp-rewriteaof-*.aof", f"{SETTINGS_FILE}.[0-9]*.tmp")

@@ -14,7 +14,8 @@ from typing import BinaryIO
 
 from shoal.cli.console.output import text_of
 from shoal.cli.local.directives import values_of
-from shoal.cli.local.state import LOG_FILE, OUTPUT_FILE, LocalCluster, node_directory
+from shoal.cli.local.state import LOG_FILE, LocalCluster, node_directory
+from shoal.cli.supervisor.launch import OUTPUT_FILE
 
 _BLOCK_BYTES = 1 << 16
 _TIMESTAMP = re.compile(

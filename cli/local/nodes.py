@@ -18,13 +18,11 @@ from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
 from shoal.cli.local.hosts import announcement
 from shoal.cli.local.input_files import keeping_place
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, plain_directive, url_port
-from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import change_settings, write_settings
 from shoal.cli.local.shared_port import remove_unused_socket, sharing_variables
 from shoal.cli.local.state import (
     CONFIG_FILE,
     LOG_FILE,
-    OUTPUT_FILE,
     SETTINGS_FILE,
     LocalCluster,
     is_saving,
@@ -36,6 +34,8 @@ from shoal.cli.local.state import (
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
 from shoal.cli.local.unsaved import explain_unsaved, find_unsaved
+from shoal.cli.supervisor.launch import OUTPUT_FILE
+from shoal.cli.supervisor.processes import Child, Launch, spawn
 from shoal.cli.tasks import POLL_SECONDS, until
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 from shoal.support.processes import ProcessIdentity, identify

@@ -15,7 +15,7 @@ from shoal.cli.local.inventory import LocalServer, take_inventory
 from shoal.cli.local.shared_port import is_sharing
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, MAX_PORT, Address
-from shoal.cli.network.port_probe import IN_USE, find_conflict
+from shoal.cli.supervisor.port_probe import IN_USE, find_conflict
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 
 _RANDOM_PORTS = range(10_000, 20_000)

@@ -15,12 +15,12 @@ from typing import Any
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
 from shoal.cli.network.addresses import DEFAULT_PORT, Address
+from shoal.cli.supervisor.launch import OUTPUT_FILE
 from shoal.support.processes import ProcessIdentity
 
 FIRST_PORT = 7000
 STATE_FILE = "cluster.json"
 LOG_FILE = "node.log"
-OUTPUT_FILE = "output.log"
 CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
 _LOCKED: ContextVar[Path | None] = ContextVar("locked", default=None)

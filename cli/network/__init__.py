@@ -5,7 +5,6 @@
 - tls.py: the TLS options.
 - replies.py: a RESP2 parser with limits.
 - addresses.py: `HOST:PORT` and URLs.
-- port_probe.py: whether another program has a local port.
 - snapshot_download.py: fetching a snapshot with SYNC.
 
 From `shoal.cli`, this package imports only errors.py and tasks.py.

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from shoal.cli.embedded import Server
-from shoal.cli.local.processes import own_server
 from shoal.cli.pytest_plugin.marker import read_marker
+from shoal.cli.supervisor.processes import own_server
 
 if TYPE_CHECKING:
     import redis

@@ -3,10 +3,9 @@
 It takes two processes, so that either one cleans up when the other is killed.
 
 - runner.py: the process that the user starts. It runs the command and passes signals on. Start here.
-- owner.py: the process that owns the nodes. It has its own session, where no Ctrl-C or Ctrl-Z arrives.
-- kinds.py: the server that the options ask for, and how others find it.
-- door.py, actions.py: how the tool inside the run reaches the owner, and what it can ask for.
-- process_tree.py: the processes that the command has started.
+- supervisor.py: the process that runs the nodes. It has its own session, where no Ctrl-C or Ctrl-Z arrives.
+- server.py: the server that the options ask for, and how others find it.
+- actions.py: what commands inside the run can request through the supervisor's control socket.
 
-Commands that only read or connect need no door. They find a cluster.json through `local/current_run.py`.
+Commands that only read or connect find a cluster.json instead, through `local/current_run.py`.
 """

@@ -1,4 +1,4 @@
-"""What the tool can ask the owner for. Each action is a few calls of the Python API."""
+"""The requests that the supervisor serves. Each action is a few calls of the Python API."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.server import Server
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import LOCAL_HOST
-from shoal.cli.throwaway.kinds import Throwaway
+from shoal.cli.throwaway.server import Throwaway
 
 
 class Actions:
+    """Performs each request on the control socket with the method `do_<action>`."""
+
     def __init__(self, server: Throwaway) -> None:
-        self._server, self._group = server, server.group
+        self._server = server
+        self._group = server.group
         self._processes = dict(zip(self._group.nodes, processes_of(self._group), strict=True))
         self._faults: list[ExitStack] = []
         self._never_fired: list[str] = []
@@ -35,7 +38,7 @@ class Actions:
             raise CliError(str(problem)) from problem
 
     def finish(self) -> list[str]:
-        """Return all faults that never fired, also those that a script was told of and has ignored."""
+        """Kill the nodes. Returns all faults that never fired, also those whose error a script ignored."""
         for process in self._processes.values():
             process.kill()  # a busy node would delay the end of its rules
         with suppress(Error), self._recording:
@@ -64,7 +67,8 @@ class Actions:
         self._commands = self._recording.enter_context(self._group.record())
 
     def do_stop_recording(self) -> list[tuple[str, ...]]:
-        commands, self._commands = self._commands, None
+        commands = self._commands
+        self._commands = None
         if commands is None:
             raise Error("nothing is being recorded; first run shoal record start")
         self._recording.close()
@@ -87,8 +91,10 @@ class Actions:
     # --- nodes -------------------------------------------------------------------------------------
 
     def do_on_node(self, verb: str, **target: Any) -> dict[str, object]:
+        """Stop, kill, pause, resume or restart one node. Returns its address and its latest pid."""
         (node,) = self._find(verb, **target)
-        process, pid = self._processes[node], node.pid
+        process = self._processes[node]
+        pid = node.pid
         if verb == "kill":
             process.require_running()
         try:
@@ -96,20 +102,28 @@ class Actions:
                 process.prepare_for_crash()
                 process.shut_down(process.home)
             method = getattr(self._group, "kill" if verb == "stop" else verb)
-            method(*(() if isinstance(self._group, Server) else (node,)))
+            if isinstance(self._group, Server):
+                method()
+            else:
+                method(node)
         finally:
             self._server.publish()
         return {"address": str(process), "pid": node.pid or pid}
 
     def do_partition(self, **target: Any) -> list[str]:
-        self._cluster.partition(nodes := self._find("partition", **target))
+        cluster = self._cluster
+        nodes = self._find("partition", **target)
+        cluster.partition(nodes)
         return [str(self._processes[node]) for node in nodes]
 
     def do_heal(self) -> None:
         self._cluster.heal()
 
     def do_find_problem(self) -> str:
-        """The caller does the waiting, so that the door stays open for whoever ends the problem."""
+        """Return why the server is not ok, or an empty string.
+
+        The caller polls, because waiting here would block the request that ends the problem.
+        """
         processes = list(self._processes.values())
         if isinstance(self._group, Server):
             return "" if processes[0].is_responsive else f"{processes[0]} is down or paused"
@@ -124,13 +138,13 @@ class Actions:
     def _find(
         self, verb: str, addresses: list[tuple[str, int]], key: str | None, database: int | None
     ) -> list[Node]:
-        """As outside a run, the URL of a database means its primary."""
+        """Return the named nodes. As outside a run, the URL of a database means its primary."""
         if not addresses:
             return [self._default(verb, key, self._server.database)]
         nodes = []
         for host, port in addresses:
             node = next((each for each in self._processes if port in (each.port, each.plain_port)), None)
-            if host not in (LOCAL_HOST, "localhost") or not (node or port == self._server.shared_port):
+            if host not in (LOCAL_HOST, "localhost") or not (node or port == self._server.url_port):
                 raise Error(f"no node {host}:{port} in this run; give one of {self._ports}")
             if node is None or (database is not None and port != node.port):
                 node = self._default(verb, None, self._server.database if database is None else database)
@@ -138,6 +152,7 @@ class Actions:
         return nodes
 
     def _default(self, verb: str, key: str | None, database: int) -> Node:
+        """Choose the node that `verb` would bring back, or else the primary of the database or key."""
         if isinstance(self._group, Server):
             return self._group.nodes[0]
         out = [node for node, process in self._processes.items() if _is_undone_by(verb, process)]
@@ -157,4 +172,7 @@ class Actions:
 
 
 def _is_undone_by(verb: str, process: NodeProcess) -> bool:
-    return process.is_paused if verb == "resume" else verb == "restart" and not process.is_responsive
+    """Whether the node has a fault that this command ends."""
+    if verb == "resume":
+        return process.is_paused
+    return verb == "restart" and not process.is_responsive

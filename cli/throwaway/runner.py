@@ -1,4 +1,4 @@
-"""Starts the owner, runs the command, and returns its status when nothing is left."""
+"""Starts the supervisor, runs the command, and returns its status when nothing is left."""
 
 from __future__ import annotations
 
@@ -14,19 +14,26 @@ from typing import IO, NoReturn
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import VARIABLE
-from shoal.cli.throwaway import process_tree
-from shoal.cli.throwaway.door import encode, result_of
+from shoal.cli.supervisor import process_tree
+from shoal.cli.supervisor.control_socket import decode_reply, encode
 from shoal.support.processes import ProcessIdentity, identify
 
-_CANNOT_RUN, _NOT_FOUND, _SIGNALED = 126, 127, 128
-"""The statuses that shells use."""
-_OWNER_DIED = "the process that owned the server has died"
-_OF_KEYBOARD = (signal.SIGINT, signal.SIGQUIT)
+# The exit statuses that shells use.
+_CANNOT_RUN = 126
+_NOT_FOUND = 127
+_SIGNALED = 128
+
+_SUPERVISOR = (sys.executable, "-P", "-m", "shoal.cli.throwaway.supervisor")
+_SUPERVISOR_DIED = "the supervisor of the server has died"
+_KEYBOARD_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 
 
 def run_with_server(request: Mapping[str, object], command: Sequence[str]) -> int:
-    """`request` has the fields of `kinds.Request`. Standard output belongs to the command alone."""
-    endings = (*_OF_KEYBOARD, signal.SIGTERM, signal.SIGHUP)
+    """Run a command with a throwaway server, and return the exit status of the run.
+
+    `request` has the fields of `server.Request`. Standard output belongs to the command alone.
+    """
+    endings = (*_KEYBOARD_SIGNALS, signal.SIGTERM, signal.SIGHUP)
     signals = {each for each in endings if signal.getsignal(each) != signal.SIG_IGN}  # as under nohup
     for number in signals:
         signal.signal(number, exit_once)
@@ -35,18 +42,24 @@ def run_with_server(request: Mapping[str, object], command: Sequence[str]) -> in
     environment = {
         name: value for name, value in os.environ.items() if name not in (VARIABLE, "REDISCLI_AUTH")
     }
-    program, pipe = [sys.executable, "-P", "-m", "shoal.cli.throwaway.owner"], subprocess.PIPE
     with ExitStack() as cleanup:
-        owner = subprocess.Popen(program, 0, stdin=pipe, stdout=pipe, env=environment, start_new_session=True)
-        cleanup.enter_context(owner)
-        cleanup.callback(owner.terminate)
-        assert owner.stdin is not None and owner.stdout is not None
-        owner.stdin.write(encode(request))
-        environment |= result_of(owner.stdout.readline(), _OWNER_DIED)
+        supervisor = subprocess.Popen(
+            _SUPERVISOR,
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=environment,
+            start_new_session=True,
+        )
+        cleanup.enter_context(supervisor)
+        cleanup.callback(supervisor.terminate)
+        assert supervisor.stdin is not None and supervisor.stdout is not None
+        supervisor.stdin.write(encode(request))
+        environment |= decode_reply(supervisor.stdout.readline(), _SUPERVISOR_DIED)
         cleanup.callback(shutil.rmtree, environment[VARIABLE], ignore_errors=True)
-        status = _run(command, environment, signals, owner.stdin)
+        status = _run(command, environment, signals, supervisor.stdin)
         try:
-            problems = result_of(owner.communicate()[0], _OWNER_DIED)
+            problems = decode_reply(supervisor.communicate()[0], _SUPERVISOR_DIED)
         except CliError as problem:
             problems = [str(problem)]
     for text in problems:
@@ -55,21 +68,27 @@ def run_with_server(request: Mapping[str, object], command: Sequence[str]) -> in
 
 
 def exit_once(number: int, _frame: object) -> NoReturn:
-    """A signal handler. A repetition does not interrupt the cleanup."""
+    """Exit on a signal, and ignore it from then on, so that a repetition cannot interrupt the cleanup."""
     signal.signal(number, signal.SIG_IGN)
     sys.exit(_SIGNALED + number)
 
 
 def _run(
-    command: Sequence[str], environment: Mapping[str, str], signals: set[signal.Signals], owner: IO[bytes]
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    signals: set[signal.Signals],
+    supervisor: IO[bytes],
 ) -> int:
-    """The signals stay blocked afterwards, when only the cleanup is left."""
+    """Run the command, forward `signals` to it, and return its exit status.
+
+    The signals stay blocked afterwards, when only the cleanup is left.
+    """
     awaited = signals | {signal.SIGCHLD}
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
 
     def prepare() -> None:
-        # The child reports itself, so that the owner knows it whenever this process is killed.
-        owner.write(encode(os.getpid()))
+        # The child reports itself, so that the supervisor knows it whenever this process is killed.
+        supervisor.write(encode(os.getpid()))
         for number in signals:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -83,22 +102,23 @@ def _run(
     while (status := child.poll()) is None:
         number, was_typed = _next_signal(awaited)
         if number != signal.SIGCHLD:
-            signaled.update(family := process_tree.family_of(identify(child.pid)))
+            tree = process_tree.with_descendants(identify(child.pid))
+            signaled.update(tree)
             if not was_typed:  # many programs take a second Ctrl-C as an order to skip their cleanup
-                process_tree.send(family, number)
-    process_tree.end(signaled)
+                process_tree.send(tree, number)
+    process_tree.terminate(signaled)
     return status if status >= 0 else _SIGNALED - status
 
 
 def _next_signal(awaited: set[signal.Signals]) -> tuple[signal.Signals, bool]:
-    """Also says whether it was typed. The terminal has then sent it to the command too."""
+    """Wait for a signal. Returns it, and whether it was typed, in which case the command has got it too."""
     if sys.platform == "linux":
         info = signal.sigwaitinfo(awaited)
         is_from_kernel = info.si_code > 0
-        return signal.Signals(info.si_signo), is_from_kernel and info.si_signo in _OF_KEYBOARD
+        return signal.Signals(info.si_signo), is_from_kernel and info.si_signo in _KEYBOARD_SIGNALS
     number = signal.Signals(signal.sigwait(awaited))  # macOS does not name the sender
     with suppress(OSError), open(os.ctermid(), "rb", buffering=0) as terminal:
-        return number, number in _OF_KEYBOARD and os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
+        return number, number in _KEYBOARD_SIGNALS and os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
     return number, False
 
 

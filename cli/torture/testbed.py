@@ -14,13 +14,13 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.processes import Child, Launch, spawn
 from shoal.cli.local.settings import initial_settings, write_settings
 from shoal.cli.local.state import CONFIG_FILE, LOG_FILE, SETTINGS_FILE, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, connected, open_links
+from shoal.cli.supervisor.ports import reserve_port
+from shoal.cli.supervisor.processes import Child, Launch, spawn
 from shoal.cli.tasks import POLL_SECONDS, for_each, until
 from shoal.cli.topology.creation import form_cluster
 from shoal.cli.topology.slot_plans import plan_cluster

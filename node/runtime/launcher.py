@@ -1,6 +1,6 @@
 """Starts several nodes quickly: imports the server once, and then forks.
 
-`cli/local/forked_nodes.py` runs this program and describes the nodes in JSON on its standard input. Each node
+`cli/supervisor/forked_nodes.py` runs this program and describes the nodes in JSON on stdin. Each node
 has a socket, which first gets the message "pid N" and in the end "status N". The launcher stays the parent of
 the nodes, and exits after the last one.
 """

@@ -74,7 +74,7 @@ def test_a_signal_leaves_nothing_behind(place, name):
     assert not any(each.is_alive() for each in processes) and not place.leftovers
 
 
-def test_the_death_of_the_owner_fails_the_run_and_leaves_nothing_behind(place):
+def test_the_death_of_the_supervisor_fails_the_run_and_leaves_nothing_behind(place):
     with place.start(*RUN, "sh", "-c", f"{PRINT_NODE}; cat") as run:
         node = identify(int(run.stdout.readline()))
         os.kill(parent_pids()[node.pid], signal.SIGKILL)

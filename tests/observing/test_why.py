@@ -9,8 +9,8 @@ import hiredis
 import pytest
 
 from shoal import Cluster
-from shoal.cli.embedded.ports import reserve_port
 from shoal.cli.local.selection import to_connect
+from shoal.cli.supervisor.ports import reserve_port
 from tests.cli.conftest import shoal, shoal_process
 from tests.observing.tools import PATIENT
 from tests.patience import attempts

@@ -21,8 +21,8 @@ from multiprocessing.reduction import send_handle
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from shoal.cli.local.processes import Launch, own_server
-from shoal.cli.local.state import OUTPUT_FILE
+from shoal.cli.supervisor.launch import OUTPUT_FILE
+from shoal.cli.supervisor.processes import Launch, own_server
 from tests.patience import DEADLINE_SECONDS
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
@@ -130,12 +130,16 @@ def run(
 def spawn_forked(
     program: Sequence[str], launches: Sequence[Launch], variables: Mapping[str, str]
 ) -> list[Process]:
-    """Stands in for `shoal.cli.local.processes.spawn`, in tests whose subject is not the start of nodes."""
+    """Stands in for `supervisor.processes.spawn`, in tests whose subject is not the start of nodes."""
     assert list(program) == own_server(), "another program needs the tool in a process of its own"
     nodes = []
     for each in launches:
         with open(os.devnull, "rb") as nothing, (each.home / OUTPUT_FILE).open("wb") as output:
-            streams = (nothing.fileno() if each.stdin < 0 else each.stdin, output.fileno(), output.fileno())
+            streams = (
+                nothing.fileno() if each.stdin is None else each.stdin,
+                output.fileno(),
+                output.fileno(),
+            )
             nodes.append(_launch([*SHOAL, *each.arguments], each.home, streams, variables))
             _spawned.append(nodes[-1])
     return nodes

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from shoal.cli.embedded.ports import reserve_port
+from shoal.cli.supervisor.ports import reserve_port
 from shoal.cli.torture.proxies import Network
 
 

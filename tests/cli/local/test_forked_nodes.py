@@ -11,9 +11,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from shoal.cli.local import forked_nodes
-from shoal.cli.local.processes import Child, Launch, own_server, spawn
-from shoal.cli.local.state import OUTPUT_FILE
+from shoal.cli.supervisor import forked_nodes
+from shoal.cli.supervisor.launch import OUTPUT_FILE
+from shoal.cli.supervisor.processes import Child, Launch, own_server, spawn
 from tests.ports import free_ports
 from tests.processes.nodes import ask, wait_until
 

@@ -11,11 +11,11 @@ from contextlib import ExitStack, redirect_stderr, redirect_stdout
 import pytest
 
 from shoal import Error, Server
-from shoal.cli.embedded import ports as embedded_ports
 from shoal.cli.local import choice, default_ports, selection, state
 from shoal.cli.local.inventory import take_inventory
 from shoal.cli.main import main
-from shoal.cli.network import port_probe
+from shoal.cli.supervisor import port_probe
+from shoal.cli.supervisor import ports as supervisor_ports
 from tests.cli.conftest import shoal
 from tests.ports import BUS_OFFSET, HOST, free_port, free_ports
 
@@ -102,8 +102,8 @@ def test_a_port_from_the_system_is_skipped_if_it_is_taken_on_ipv6(occupy, monkey
     taken, free = free_ports(2)
     occupy(taken, "::1")
     offers = iter((taken, free))
-    monkeypatch.setattr(embedded_ports, "_hold_ephemeral_port", lambda cleanup: next(offers))
-    assert embedded_ports.reserve_port(ExitStack()) == free
+    monkeypatch.setattr(supervisor_ports, "_hold_ephemeral_port", lambda cleanup: next(offers))
+    assert supervisor_ports.reserve_port(ExitStack()) == free
 
 
 @pytest.mark.parametrize(

@@ -18,16 +18,16 @@ _GRACE_SECONDS = 5
 _POLL_SECONDS = 0.01
 
 
-def family_of(command: ProcessIdentity) -> list[ProcessIdentity]:
-    """The command and its descendants. Like a terminal, this spares those in another process group."""
-    family = [command] if command.is_alive() else []
+def with_descendants(command: ProcessIdentity) -> list[ProcessIdentity]:
+    """List a command and its descendants, except those in another process group, as a terminal does."""
+    tree = [command] if command.is_alive() else []
     parents = parent_pids()
-    for member in family:  # it grows
+    for member in tree:  # breadth first: the loop appends to the list
         for pid, parent in parents.items():
             with suppress(OSError):  # it has just exited
                 if parent == member.pid and os.getpgid(pid) == os.getpgid(parent):
-                    family.append(identify(pid))
-    return family
+                    tree.append(identify(pid))
+    return tree
 
 
 def send(processes: Collection[ProcessIdentity], number: signal.Signals) -> None:
@@ -36,9 +36,11 @@ def send(processes: Collection[ProcessIdentity], number: signal.Signals) -> None
             process.signal(number)
 
 
-def end(processes: Collection[ProcessIdentity]) -> None:
+def terminate(processes: Collection[ProcessIdentity]) -> None:
+    """Send SIGTERM to the processes and their descendants, and SIGKILL after a grace period."""
     for number in (signal.SIGTERM, signal.SIGKILL):
-        processes = {member for process in processes if process.is_alive() for member in family_of(process)}
+        alive = [process for process in processes if process.is_alive()]
+        processes = {member for process in alive for member in with_descendants(process)}
         send(processes, number)
         deadline = time.monotonic() + _GRACE_SECONDS
         while any(process.is_alive() for process in processes) and time.monotonic() < deadline:

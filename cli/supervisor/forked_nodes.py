@@ -10,25 +10,14 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
-from pathlib import Path
 from threading import Lock
 
-from shoal.cli.local.state import OUTPUT_FILE
+from shoal.cli.supervisor.launch import OUTPUT_FILE, Launch
 from shoal.support.processes import identify
 
 LAUNCHER = (sys.executable, "-P", "-m", "shoal.node.runtime.launcher")
 _UNKNOWN_STATUS = 255
 _POLL_SECONDS = 0.002
-
-
-@dataclass(frozen=True, slots=True)
-class Launch:
-    """How to start one node. It runs in `home`, and its output goes to a file there."""
-
-    arguments: Sequence[str]
-    home: Path
-    stdin: int = subprocess.DEVNULL
 
 
 class ForkedNode:
@@ -80,7 +69,7 @@ def fork_nodes(title: str, launches: Sequence[Launch], environment: Mapping[str,
 
     with ExitStack() as undo:
         with ExitStack() as remote_ends:
-            channels, requests, inherited = [], [], [launch.stdin for launch in launches if launch.stdin >= 0]
+            channels, requests, inherited = [], [], [launch.stdin for launch in launches if launch.stdin]
             for launch in launches:
                 ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
                 ours.setblocking(True)  # despite socket.setdefaulttimeout
@@ -114,7 +103,7 @@ def _request(title: str, launch: Launch, channel: socket.socket) -> dict[str, ob
         "argv": [title, *launch.arguments],
         "directory": str(launch.home.absolute()),
         "output": OUTPUT_FILE,
-        "stdin": launch.stdin,
+        "stdin": launch.stdin or -1,
         "socket": channel.fileno(),
     }
 

@@ -8,8 +8,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from shoal.cli.local.forked_nodes import ForkedNode, Launch, fork_nodes
-from shoal.cli.local.state import OUTPUT_FILE
+from shoal.cli.supervisor.forked_nodes import ForkedNode, fork_nodes
+from shoal.cli.supervisor.launch import OUTPUT_FILE, Launch
 
 __all__ = ["Child", "Launch", "own_server", "spawn"]
 
@@ -39,7 +39,7 @@ def spawn(
                 # In a new session, the node does not get Ctrl-C. This process does, and stops it cleanly.
                 child: Child = subprocess.Popen(
                     [*program, *launch.arguments],
-                    stdin=launch.stdin,
+                    stdin=subprocess.DEVNULL if launch.stdin is None else launch.stdin,
                     stdout=output,
                     stderr=subprocess.STDOUT,
                     cwd=launch.home,

@@ -1,7 +1,7 @@
-"""The process that owns the nodes of a run. It talks to the runner on its standard streams.
+"""The process that supervises the nodes of a run. It talks to the runner on its standard streams.
 
 1. It reads the request, starts the server, and replies with the command's variables.
-2. It reads the command's pid, and serves the door.
+2. It reads the command's pid, and serves the control socket.
 3. Its input ends when the runner is done or dead. It cleans up, and replies with the faults that never fired.
 """
 
@@ -11,6 +11,7 @@ import json
 import os
 import select
 import signal
+import socket
 import sys
 import tempfile
 from contextlib import ExitStack, suppress
@@ -20,15 +21,15 @@ from typing import BinaryIO
 from shoal.cli.embedded.errors import Error
 from shoal.cli.errors import CliError
 from shoal.cli.local.plug_ins import search_path
-from shoal.cli.throwaway import process_tree
+from shoal.cli.supervisor import control_socket, process_tree
 from shoal.cli.throwaway.actions import Actions
-from shoal.cli.throwaway.door import answer_one, encode, open_door
-from shoal.cli.throwaway.kinds import Request, Throwaway
 from shoal.cli.throwaway.runner import exit_once
+from shoal.cli.throwaway.server import Request, Throwaway
 from shoal.support.processes import identify
 
 
-def _own(request: Request, runner: BinaryIO) -> list[str]:
+def _supervise(request: Request, runner: BinaryIO) -> list[str]:
+    """Run the server until the runner closes its pipe. Returns the faults that never fired."""
     with ExitStack() as cleanup:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="shoal-run-")))
         tempfile.tempdir = str(folder)  # so that the runner can remove all files, if this process is killed
@@ -36,26 +37,40 @@ def _own(request: Request, runner: BinaryIO) -> list[str]:
         server = Throwaway(request, folder)
         cleanup.enter_context(server.group)
         server.publish()
-        actions, door = Actions(server), cleanup.enter_context(open_door(folder))
+        actions = Actions(server)
+        listener = cleanup.enter_context(control_socket.listen(folder))
         _reply(result=server.variables())
         if line := runner.readline():
             command = identify(int(line))
-            while runner.fileno() not in select.select([runner.fileno(), door.fileno()], [], [])[0]:
-                answer_one(door, actions.perform)
-            door.close()
-            process_tree.end([command])
+            _serve_requests(listener, actions, runner)
+            listener.close()
+            process_tree.terminate([command])
         return actions.finish()
+
+
+def _serve_requests(listener: socket.socket, actions: Actions, runner: BinaryIO) -> None:
+    """Serve the control socket until the pipe from the runner becomes readable."""
+    while True:
+        readable, _, _ = select.select([runner.fileno(), listener.fileno()], [], [])
+        if runner.fileno() in readable:
+            return
+        control_socket.serve_request(listener, actions.perform)
 
 
 def _reply(**message: object) -> None:
     with suppress(BrokenPipeError), open(sys.stdout.fileno(), "wb", closefd=False) as runner:
-        runner.write(encode(message))
+        runner.write(control_socket.encode(message))
 
 
-if __name__ == "__main__":
+def main() -> None:
     signal.signal(signal.SIGTERM, exit_once)
     try:
-        _reply(result=_own(Request(**json.loads(sys.stdin.buffer.readline())), sys.stdin.buffer))
+        request = Request(**json.loads(sys.stdin.buffer.readline()))
+        _reply(result=_supervise(request, sys.stdin.buffer))
     except (Error, CliError, OSError, ValueError) as problem:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         _reply(error=str(problem))
+
+
+if __name__ == "__main__":
+    main()

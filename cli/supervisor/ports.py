@@ -6,21 +6,21 @@ import socket
 import sys
 from contextlib import ExitStack
 
-from shoal.cli.embedded.errors import Error
+from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import LOCAL_HOST
-from shoal.cli.network.port_probe import IN_USE, find_conflict
+from shoal.cli.supervisor.port_probe import IN_USE, find_conflict
 
 _MAX_ATTEMPTS = 100
 
 
 def reserve_port(cleanup: ExitStack, wanted: int = 0) -> int:
-    """Return the wanted port, or for 0 any free one. Raises Error if another program has it."""
+    """Return the wanted port, or for 0 any free one. Raises CliError if another program has it."""
     for _ in range(1 if wanted else _MAX_ATTEMPTS):
         port = wanted or _hold_ephemeral_port(cleanup)
         conflict = find_conflict(LOCAL_HOST, port)
         if conflict is None:
             return port
-    raise Error(
+    raise CliError(
         f"port {port} on {conflict} cannot be used ({IN_USE}); stop what uses it, or choose another port"
     )
 

@@ -27,6 +27,8 @@ _SET_BY_OPTIONS = ("port", "cluster-port", "unixsocket", "dir", "logfile", "requ
 
 @dataclass(frozen=True, slots=True)
 class Request:
+    """The options of `shoal run` that describe the server."""
+
     standalone: bool
     single_shard: bool
     plain: bool
@@ -40,11 +42,14 @@ class Request:
 
 
 class Throwaway:
+    """The nodes of a run, and the variables and files that lead to them."""
+
     def __init__(self, request: Request, folder: Path) -> None:
         self._folder = folder
         self._is_plain = request.plain or request.single_shard
         self.database = FIRST_DATABASE if request.plain else 0
-        """That of the URL."""
+        """The database in the URL."""
+        self.primaries = 1
         self.group: Server | SingleShard | Cluster
         config = _directives(request, folder)
         options: dict[str, Any] = {
@@ -53,29 +58,30 @@ class Throwaway:
             "config": config,
         }
         if request.standalone:
-            self.group, self.primaries = Server(**options), 1
+            self.group = Server(**options)
             return
         usual_replicas = 2 if request.durable or request.single_shard else 1
         replicas = usual_replicas if request.replicas is None else request.replicas
         options |= {"replicas": replicas, "durable": request.durable, "plain": self._is_plain}
         if request.single_shard:
-            self.group, self.primaries = SingleShard(**options), 1
+            self.group = SingleShard(**options)
         else:
             self.primaries = request.primaries or 3
             self.group = Cluster(primaries=self.primaries, **options)
 
     @property
     def url(self) -> str:
-        """It stays the same after a fault."""
+        """The value of REDIS_URL, which stays the same after a fault."""
         if self._is_plain and not isinstance(self.group, Server):
             return self.group.stable_url(self.database)
         return self.group.nodes[0].url
 
     @property
-    def shared_port(self) -> int:
-        return (urlsplit(self.url).port or 0) if self._is_plain else 0
+    def url_port(self) -> int:
+        return urlsplit(self.url).port or 0
 
     def variables(self) -> dict[str, str]:
+        """Return the environment variables for the command."""
         return {
             "REDIS_URL": self.url,
             "REDIS_NODES": ",".join(map(str, processes_of(self.group))),
@@ -85,7 +91,8 @@ class Throwaway:
 
     def publish(self) -> None:
         """Make the folder look like one of `shoal up`, but keep it out of the user's index."""
-        folder, nodes = self._folder, processes_of(self.group)
+        folder = self._folder
+        nodes = processes_of(self.group)
         if not (folder / NODES_LINK).exists():
             (folder / NODES_LINK).symlink_to(nodes[0].home.parent)
             (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / SOCKET_FILE)
@@ -102,7 +109,7 @@ class Throwaway:
                 for node in nodes
             ),
             standalone=isinstance(self.group, Server),
-            plain_port=self.shared_port,
+            plain_port=self.url_port if self._is_plain else 0,
             own_plain_ports=tuple(node.plain_port for node in nodes if node.plain_port),
             has_url_of_database_0=self.database == 0,
         )
@@ -110,6 +117,7 @@ class Throwaway:
 
 
 def _directives(request: Request, folder: Path) -> dict[str, list[str]]:
+    """Return the directives for every node: the defaults of a run, overridden by --config."""
     given: dict[str, list[str]] = {}
     for name, arguments in lines_of(with_absolute_files([f"--{line}" for line in request.config], folder)):
         if not arguments:
@@ -122,5 +130,9 @@ def _directives(request: Request, folder: Path) -> dict[str, list[str]]:
             )
         given[name] = arguments
     # As with `shoal up`, a node that is stopped keeps its data, and so does a durable one that is killed.
-    own = {"shutdown-on-sigterm": ["save"]} | ({"appendonly": ["yes"]} if request.durable else {})
-    return own | ({NODE_TIMEOUT: [str(request.node_timeout)]} if request.node_timeout else {}) | given
+    defaults = {"shutdown-on-sigterm": ["save"]}
+    if request.durable:
+        defaults["appendonly"] = ["yes"]
+    if request.node_timeout:
+        defaults[NODE_TIMEOUT] = [str(request.node_timeout)]
+    return defaults | given

@@ -1,0 +1,11 @@
+"""Process supervision for local nodes. `shoal up`, `shoal run`, `shoal torture` and the Python API use it.
+
+- processes.py: starting nodes. Start here.
+- forked_nodes.py: the client of the launcher, which starts nodes by fork.
+- ports.py, port_probe.py: reserving a port, and detecting that another program has one.
+- control_socket.py: requests from other programs to a supervisor.
+- process_tree.py: signaling a command together with its descendants.
+
+Process identity is in `shoal.support.processes`, because nodes need it too.
+This package runs the server as a program. It imports neither the server nor trio.
+"""
