@@ -6,7 +6,7 @@ import time
 from argparse import REMAINDER, ArgumentParser, ArgumentTypeError, Namespace
 from typing import Any
 
-from shoal.cli.console.argument_values import SeedAction, natural, path_name, positive, seconds
+from shoal.cli.console.argument_values import SeedAction, natural, path_name, port_or_zero, positive, seconds
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
 from shoal.cli.declarations.shared_options import add_login_options
@@ -15,6 +15,7 @@ from shoal.cli.local.current_run import ENDED, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "plain", "durable", "primaries", "replicas", "node_timeout")
+_OF_ALL_SERVERS = ("port", "password", "snapshot", "config")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _POLL_SECONDS = 0.05
 
@@ -42,6 +43,7 @@ class Run(Declaration):
             "--replicas", type=natural, metavar="N", help="replicas of each primary (default: as in shoal up)"
         )
         add("--node-timeout", type=positive, metavar="MS", help="when a silent node fails (default 2000)")
+        add("--port", type=port_or_zero, default=0, help="the port in REDIS_URL (default: a free one)")
         add("-a", "--password", help="password of the server (default: none)")
         add("--snapshot", type=path_name, metavar="PATH", help="RDB file or backup to start from")
         add("--config", action="append", default=[], metavar="'NAME VALUE'", help="directive for every node")
@@ -53,7 +55,7 @@ class Run(Declaration):
         command = options.argv[1:] if options.argv[:1] == ["--"] else options.argv
         if not command or command[0].startswith("-"):
             self._parser.error("give a command after --, and any directive with --config")
-        request = {name: getattr(options, name) for name in (*_OF_CLUSTERS, "password", "snapshot", "config")}
+        request = {name: getattr(options, name) for name in (*_OF_CLUSTERS, *_OF_ALL_SERVERS)}
         given = [name for name in _OF_CLUSTERS if request[name] is not self._parser.get_default(name)]
         if options.standalone and given:
             raise CliError(f"--{given[0].replace('_', '-')} is for a cluster; leave it out with --standalone")

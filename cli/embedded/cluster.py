@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from shoal.cli.embedded.clock import wait_until_ok
 from shoal.cli.embedded.directives import Config
@@ -44,6 +44,14 @@ _DEFAULTS: Config = {
 }
 
 
+class FixedPorts(NamedTuple):
+    """The ports that a cluster must use. 0 stands for any free port."""
+
+    first_node: int = 0
+    proxy: int = 0
+    """The port of `stable_url`."""
+
+
 class ClusterNodes(NodeGroup):
     """The roles and faults that `Cluster` and `SingleShard` share."""
 
@@ -72,6 +80,7 @@ class ClusterNodes(NodeGroup):
             config = {"cluster-durable-replicas": durable_replicas(replicas), **(config or {})}
         super().__init__(password, config, snapshot, follow_clock=follow_clock)
         self._is_plain = plain
+        self._fixed_ports = FixedPorts()
         self._shared_port = 0
         self._primary_count = primaries
         self._replica_count = replicas
@@ -261,14 +270,12 @@ class ClusterNodes(NodeGroup):
         return process
 
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
-        processes, count = [], self._data_node_count + self._witness_count
-        # In this order, the last node's port is closest to the shared one.
-        *plain_ports, self._shared_port = sorted(
-            reserve_port(cleanup) if self._is_plain else 0 for _ in range(count + 1)
-        )
+        count = self._data_node_count + self._witness_count
+        plain_ports = self._reserve_plain_ports(count, cleanup) if self._is_plain else [0] * count
+        processes = []
         for number, plain_port in enumerate(plain_ports):
-            port, bus_port = reserve_port(cleanup), reserve_port(cleanup)
-            defaults = {**_DEFAULTS, "cluster-port": bus_port}
+            port = reserve_port(cleanup, self._fixed_ports.first_node if number == 0 else 0)
+            defaults = {**_DEFAULTS, "cluster-port": reserve_port(cleanup)}
             if number >= self._data_node_count:
                 defaults["cluster-witness"] = True
             if self._primary_count < SAFE_PRIMARIES <= count:  # the primaries alone have no majority
@@ -280,6 +287,19 @@ class ClusterNodes(NodeGroup):
             process.variables = sharing_variables(PLAIN_PORT, self._shared_port, root) if plain_port else {}
             processes.append(process)
         return processes
+
+    def _reserve_plain_ports(self, count: int, cleanup: ExitStack) -> list[int]:
+        """Reserve the shared port, and return a plain port for each node.
+
+        The node whose port is closest to the shared one gets its clients. That must be the last node.
+        """
+        if self._fixed_ports.proxy:
+            self._shared_port = reserve_port(cleanup, self._fixed_ports.proxy)
+            ports = [reserve_port(cleanup) for _ in range(count)]
+        else:
+            ports = sorted(reserve_port(cleanup) for _ in range(count + 1))
+            self._shared_port = ports.pop()  # the highest, so that no two nodes are equally close
+        return sorted(ports, key=lambda port: abs(port - self._shared_port), reverse=True)
 
     def _bring_up(self) -> None:
         administer = administrator()  # trio loads while the nodes start
@@ -395,6 +415,11 @@ class Cluster(ClusterNodes):
 
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
         return {"host": self.host, "port": self.port, "password": self.password, **options}
+
+
+def fix_ports(cluster: ClusterNodes, ports: FixedPorts) -> None:
+    """Set the ports for the next start. This is a function so that it stays out of the public API."""
+    cluster._fixed_ports = ports
 
 
 def _slot_of(key: str | bytes) -> int:

@@ -19,10 +19,20 @@ def reserve_port(cleanup: ExitStack, wanted: int = 0) -> int:
         port = wanted or _hold_ephemeral_port(cleanup)
         conflict = find_conflict(LOCAL_HOST, port)
         if conflict is None:
+            if wanted:
+                _hold_fixed_port(cleanup, port)
             return port
     raise CliError(
         f"port {port} on {conflict} cannot be used ({IN_USE}); stop what uses it, or choose another port"
     )
+
+
+def _hold_fixed_port(cleanup: ExitStack, port: int) -> None:
+    """Keep the system from handing this port out as a free one. See `_hold_ephemeral_port`."""
+    if sys.platform == "linux":
+        holder = cleanup.enter_context(socket.socket())
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind((LOCAL_HOST, port))
 
 
 def _hold_ephemeral_port(cleanup: ExitStack) -> int:

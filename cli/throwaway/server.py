@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from shoal.cli.embedded.cluster import Cluster
+from shoal.cli.embedded.cluster import Cluster, FixedPorts, fix_ports
 from shoal.cli.embedded.group import processes_of
 from shoal.cli.embedded.server import Server
 from shoal.cli.embedded.single_shard import SingleShard
@@ -36,6 +36,7 @@ class Request:
     primaries: int | None
     replicas: int | None
     node_timeout: int | None
+    port: int
     password: str | None
     snapshot: str | None
     config: list[str]
@@ -58,7 +59,7 @@ class Throwaway:
             "config": config,
         }
         if request.standalone:
-            self.group = Server(**options)
+            self.group = Server(port=request.port, **options)
             return
         usual_replicas = 2 if request.durable or request.single_shard else 1
         replicas = usual_replicas if request.replicas is None else request.replicas
@@ -68,6 +69,10 @@ class Throwaway:
         else:
             self.primaries = request.primaries or 3
             self.group = Cluster(primaries=self.primaries, **options)
+        if self._is_plain:
+            fix_ports(self.group, FixedPorts(proxy=request.port))
+        else:
+            fix_ports(self.group, FixedPorts(first_node=request.port))
 
     @property
     def url(self) -> str:

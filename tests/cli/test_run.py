@@ -14,6 +14,7 @@ import shoal
 from shoal.support.processes import identify, parent_pids
 from tests.cli.runs import ONLY_INSIDE_A_RUN, Place
 from tests.patience import DEADLINE_SECONDS, attempts
+from tests.ports import free_ports
 
 pytestmark = pytest.mark.processes
 RUN = ("shoal", "run", "--")
@@ -175,7 +176,9 @@ def test_a_run_meets_neither_a_local_server_nor_another_run(place):
 
 
 def test_the_url_of_a_plain_cluster_outlives_a_partition(place):
-    script = """
+    (port,) = free_ports(1)
+    script = f"is redis://127.0.0.1:{port}/1 printenv REDIS_URL"
+    script += """
     app SET key value
     is value shoal cli -n 1 GET key
     says "URL: $REDIS_URL" shoal status
@@ -190,7 +193,17 @@ def test_the_url_of_a_plain_cluster_outlives_a_partition(place):
     test "${first##* }" != "${second##* }"
     says "Resumed node ${second##* }" shoal resume
     """
-    place.passes(script, "--plain", "--primaries", "1", "--replicas", "2")
+    place.passes(script, "--plain", "--primaries", "1", "--replicas", "2", "--port", str(port))
+
+
+@pytest.mark.parametrize("options", [(), ("--primaries", "1", "--replicas", "0")])
+def test_a_run_takes_a_fixed_port_unless_another_server_has_it(place, options):
+    (port,) = free_ports(1)
+    script = f"""
+    is redis://127.0.0.1:{port} printenv REDIS_URL
+    fails 'port {port} .* cannot be used' shoal run --single-shard --port {port} true
+    """
+    place.passes(script, "--port", str(port), *options)
 
 
 def test_a_node_of_a_cluster_is_named_by_a_key(place):
