@@ -14,7 +14,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import ENDED, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
-_OF_CLUSTERS = ("single_shard", "plain", "durable", "primaries", "replicas", "node_timeout")
+_OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
 _OF_ALL_SERVERS = ("port", "password", "snapshot", "config")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _POLL_SECONDS = 0.05
@@ -27,7 +27,7 @@ class Run(Declaration):
             "run",
             "run a command with a throwaway server, whose address is in REDIS_URL",
             "  shoal run -- npm test\n"
-            "  shoal run --single-shard -- go test ./...\n"
+            "  shoal run --single-shard --endpoint primary -- go test ./...\n"
             "  shoal run --snapshot seed.rdb --config 'maxmemory 10mb' -- bash",
         )
         parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
@@ -37,6 +37,11 @@ class Run(Declaration):
         kind("--single-shard", action="store_true", help="one primary with replicas, for any client")
         kind("--cluster", action="store_true", help="a cluster, for cluster clients")
         add("--plain", action="store_true", help="a cluster that any client can use")
+        add(
+            "--endpoint",
+            choices=("proxy", "primary"),
+            help="the URL of --single-shard: proxy hides failovers (default), primary shows them",
+        )
         add("--durable", action="store_true", help="durable mode, in which failovers lose no writes")
         add("--primaries", type=positive, metavar="N", help="how many primaries (default 3)")
         add(
@@ -61,6 +66,8 @@ class Run(Declaration):
             raise CliError(f"--{given[0].replace('_', '-')} is for a cluster; leave it out with --standalone")
         if options.single_shard and options.primaries not in (None, 1):
             raise CliError("a single shard has one primary; leave out --primaries")
+        if options.endpoint and (options.plain or not options.single_shard):
+            raise CliError("--endpoint needs --single-shard, without --plain")
         if not CAN_RUN_NODES:
             raise CliError(NEEDS_POSIX)
         from shoal.cli.throwaway.runner import run_with_server

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable
-from contextlib import ExitStack, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -16,6 +16,7 @@ from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.health import find_problem, own_entry, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
+from shoal.cli.embedded.open_slots import open_slot
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
@@ -50,6 +51,8 @@ class FixedPorts(NamedTuple):
     first_node: int = 0
     proxy: int = 0
     """The port of `stable_url`."""
+    primary_endpoint: int = 0
+    """The port of `SingleShard.primary_url`."""
 
 
 class ClusterNodes(NodeGroup):
@@ -101,7 +104,10 @@ class ClusterNodes(NodeGroup):
         return f"redis://{login_in_url(self.password)}{LOCAL_HOST}:{self.plain_node.plain_port}/{db}"
 
     def stable_url(self, db: int = FIRST_DATABASE) -> str:
-        """Like `plain_url`, but it outlives any node: each new connection goes to the `plain_node`."""
+        """Like `plain_url`, but it outlives any node: each new connection goes to the `plain_node`.
+
+        That node is a proxy, which hides a failover. `SingleShard.primary_url` shows one.
+        """
         return f"redis://{login_in_url(self.password)}{self.plain_node.host}:{self._shared_port}/{db}"
 
     def plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.Redis:
@@ -406,12 +412,58 @@ class Cluster(ClusterNodes):
         wanted = sorted({*slots, *map(_slot_of, keys), *map(self._home_of, databases)})
         if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
             raise ValueError(f"give keys, databases, or slots from 0 to {SLOT_COUNT - 1}")
-        if any(process.is_paused or process.unreachable for process in self._processes):
-            raise Error("cannot reshard during a pause or a partition")
+        self._require_full_connectivity()
         target = self._disturb(to)
         self.wait_ok()
         administrator()("move_slots", self.password, str(target.home.parent), target.port, target.id, wanted)
         self.wait_ok()
+
+    @contextmanager
+    def migrating(self, *keys: str | bytes) -> Iterator[Node]:
+        """Hold the slot of these keys in mid-migration to another primary, which the `with` block gets.
+
+        These keys have moved, so commands for them get ASK. The slot's other keys have not, so a command
+        with keys of both kinds gets TRYAGAIN. The end of the block completes the migration.
+        """
+        if not all(isinstance(key, str | bytes) for key in keys):
+            raise TypeError('each key is an argument, as in migrating("{a}:1", "{a}:2")')
+        slots = set(map(_slot_of, keys))
+        if len(slots) != 1:
+            raise ValueError("give one key, or several with the same hash tag")
+        (slot,) = slots
+        self._require_full_connectivity()
+        self.wait_ok()
+        if self._importer_of(slot):
+            raise Error(f"slot {slot} is migrating already")
+        source = self._owner_of(slot)
+        target = next((node for node in self.primaries if node is not source), None)
+        if target is None:
+            raise Error("a migration needs a second primary")
+        try:
+            open_slot(slot, self._disturb(source), self._disturb(target), keys)
+            yield target
+        except BaseException:
+            with suppress(Error):  # it would hide the test's own failure
+                self._complete_migration(slot)
+            raise
+        self._complete_migration(slot)
+
+    def _complete_migration(self, slot: int) -> None:
+        """Move the rest of an open slot. Its target may have failed over, or a reset may have closed it."""
+        self.wait_ok()
+        if target := self._importer_of(slot):
+            self.reshard(to=target, slots=[slot])
+
+    def _importer_of(self, slot: int) -> Node | None:
+        """Return the primary that is importing a slot."""
+        for node, entry in self._own_entries().items():
+            if entry.is_primary and slot in dict(entry.importing):
+                return node
+        return None
+
+    def _require_full_connectivity(self) -> None:
+        if any(process.is_paused or process.unreachable for process in self._processes):
+            raise Error("cannot reshard during a pause or a partition")
 
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
         return {"host": self.host, "port": self.port, "password": self.password, **options}

@@ -24,6 +24,7 @@ from shoal.cli.embedded.snapshots import Contents, read_snapshot
 from shoal.cli.embedded.threads import run_to_completion
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.network.blocking import Command
 from shoal.node.resp.inline import split_words
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
@@ -260,6 +261,11 @@ class NodeGroup(CommandFaults):
     def _load(self, contents: Contents) -> None:
         """Fill the empty nodes, which have their first roles."""
 
+    def _replay_setup(self, process: NodeProcess, command: Command) -> None:
+        """Run one command of a node's `setup` after a reset."""
+        with suppress(Error):  # for example, a replica gets its functions from its primary
+            process.call(*command)
+
     def _save(self) -> None:
         """Save the data that must outlast the nodes."""
 
@@ -297,8 +303,7 @@ def reset_between_tests(group: NodeGroup) -> None:
     group.reset()
     for process, commands in setups.items():
         for command in commands:
-            with suppress(Error):  # for example, a replica gets its functions from its primary
-                process.call(*command)
+            group._replay_setup(process, command)
     if setups:
         group.reset()  # a setting that refuses writes must not reach the next test
 

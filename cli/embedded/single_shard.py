@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from shoal.cli.embedded.cluster import ClusterNodes
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import require_redis_py
 from shoal.cli.embedded.group import PathName
-from shoal.cli.embedded.node import Node
+from shoal.cli.embedded.node import Node, login_in_url
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.local.shared_port import primary_endpoint_variables
+from shoal.cli.network.blocking import Command
+from shoal.cli.supervisor.ports import reserve_port
 from shoal.cli.topology.single_shard import DIRECTIVES
 
 if TYPE_CHECKING:
@@ -56,11 +62,22 @@ class SingleShard(ClusterNodes):
             durable=durable,
             follow_clock=follow_clock,
         )
+        self._endpoint_port = 0
+        self._is_endpoint_used = False
 
     @property
     def primary(self) -> Node:
         """The current primary. One that is down stays the primary until a replica takes over."""
         return self._owner_of(0)
+
+    def primary_url(self, db: int = 0) -> str:
+        """Return a URL that behaves like the primary endpoint of a managed Redis.
+
+        New connections reach the current primary, which lacks the scripts of the previous one.
+        Old connections break after a crash, and their writes get READONLY after a failover.
+        """
+        self._is_endpoint_used = True
+        return f"redis://{login_in_url(self.password)}{self.nodes[0].host}:{self._endpoint_port}/{db}"
 
     @property
     def sentinels(self) -> list[tuple[str, int]]:
@@ -99,6 +116,19 @@ class SingleShard(ClusterNodes):
         # With a timeout, a paused node does not keep the client from asking the next one.
         sentinels = sentinel(self.sentinels, sentinel_kwargs={"password": self.password, "socket_timeout": 1})
         return sentinels.master_for(self.name, **{"password": self.password, **options})
+
+    def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
+        self._endpoint_port = reserve_port(cleanup, self._fixed_ports.primary_endpoint)
+        processes = super()._create(root, cleanup)
+        for process in processes:
+            process.variables = {**process.variables, **primary_endpoint_variables(self._endpoint_port, root)}
+        return processes
+
+    def _replay_setup(self, process: NodeProcess, command: Command) -> None:
+        """Give scripts only to the primary, so that the next failover loses them for `primary_url` again."""
+        if self._is_endpoint_used and command[0] == b"SCRIPT":
+            process = self._processes[0]
+        super()._replay_setup(process, command)
 
     @property
     def _seed(self) -> Node:

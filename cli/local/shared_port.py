@@ -9,11 +9,20 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.state import LocalCluster, locked, require_state
 
 SOCKET_FILE = "plain.sock"
+PRIMARY_SOCKET_FILE = "primary.sock"
 
 
 def sharing_variables(directive: str, port: int, directory: Path) -> dict[str, str]:
-    """Of the nodes that work, the one whose own port of this directive is closest gets the new clients."""
+    """Return the environment that makes nodes share a plain port.
+
+    Of the nodes that work, the one whose own port of this directive is closest gets the new clients.
+    """
     return {"SHOAL_SHARED_PORT": f"{directive} {port} {directory.absolute() / SOCKET_FILE}"}
+
+
+def primary_endpoint_variables(port: int, directory: Path) -> dict[str, str]:
+    """Return the environment that makes embedded nodes share a port on which only the primary accepts."""
+    return {"SHOAL_PRIMARY_ENDPOINT": f"{port} {directory.absolute() / PRIMARY_SOCKET_FILE}"}
 
 
 def is_sharing(cluster: LocalCluster) -> bool:

@@ -25,18 +25,21 @@ if TYPE_CHECKING:
 
 Group = TypeVar("Group", bound=NodeGroup)
 
+_PRIMARY_URL = "shoal_single_shard.primary_url"
+
 
 class Pool(Generic[Group]):
     """The running servers, or clusters, by marker. Only the one for unmarked tests lasts the session."""
 
     def __init__(self, create: Callable[[Marker], Group], fixture: str, client_fixture: str) -> None:
-        self.fixture, self.client_fixture = fixture, client_fixture
+        self.fixture = fixture
+        self.client_fixture = client_fixture
         self.is_service = False
-        """Whether applications find the one for unmarked tests without a fixture."""
+        """Whether applications find the group for unmarked tests without a fixture."""
         self._create = create
         self._running: dict[Marker, Group] = {}
         self._current: Group | None = None
-        """The one that matches the marker of the current test."""
+        """The group that matches the marker of the current test."""
         self._marker = Marker()
         self._is_cleared = False
 
@@ -56,7 +59,8 @@ class Pool(Generic[Group]):
 
     def begin_test(self, marker: Marker, fixtures: Collection[str]) -> None:
         """Reset before any fixture of the test runs, because a fixture may store data."""
-        self._is_cleared, self._marker = False, marker
+        self._is_cleared = False
+        self._marker = marker
         self._current = self._running.get(marker)
         if self.is_service and marker != Marker() and adjust(self.service, None, follow_clock=False):
             reset_between_tests(self.service)
@@ -100,8 +104,9 @@ class Servers:
     def __init__(self, config: pytest.Config) -> None:
         self._directives = _parse_directives(config.getini("shoal_config"))
         self._port = 0
+        self._shard_needs_proxy = False
         self.marker = Marker()
-        """That of the current test."""
+        """The marker of the current test."""
         self._environment = pytest.MonkeyPatch()
         self._variables: dict[str, str] = {}
         self._client: redis.RedisCluster | None = None
@@ -128,9 +133,10 @@ class Servers:
         ):
             config.add_cleanup(cleanup)
 
-    def start_service(self, port: int, variables: Iterable[str]) -> None:
+    def start_service(self, port: int, variables: Collection[str]) -> None:
         """Start the server now, for tests that find it without a fixture."""
         self._port = port
+        self._shard_needs_proxy = any(each.endswith(f"={self.single_shards.fixture}") for each in variables)
         try:
             if port:
                 self._serve(self.standalone.fixture)
@@ -144,10 +150,13 @@ class Servers:
     def _serve(self, fixture: str) -> str:
         """Start a fixture's nodes. The URL leads to the database that its client fixture uses."""
         pools = {pool.fixture: pool for pool in self._pools}
+        pools[_PRIMARY_URL] = self.single_shards
         if (pool := pools.get(fixture)) is None:
             raise pytest.UsageError(f"--shoal-env=NAME= takes one of {', '.join(pools)}, not {fixture}")
         pool.is_service = True
         group = pool.get(Marker())
+        if fixture == _PRIMARY_URL:
+            return str(group.primary_url())
         if pool is self.single_shards:
             return str(group.stable_url(0))
         return str(group.stable_url() if pool is self.plain_clusters else group.url)
@@ -182,7 +191,8 @@ class Servers:
         return self._client
 
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
-        self.marker, fixtures = read_marker(item), getattr(item, "fixturenames", ())
+        self.marker = read_marker(item)
+        fixtures = getattr(item, "fixturenames", ())
         for pool in self._pools:
             pool.begin_test(self.marker.for_server() if pool is self.standalone else self.marker, fixtures)
 
@@ -212,7 +222,10 @@ class Servers:
         return report
 
     def _arguments(self, marker: Marker) -> dict[str, Any]:
-        """`marker` may be the equal one of an earlier test, which pytest has cached."""
+        """Return the arguments that all kinds of server take.
+
+        `marker` may be an equal marker of an earlier test, which pytest has cached.
+        """
         return {
             "password": marker.password,
             "config": {**self._directives, **marker.config},
@@ -240,7 +253,7 @@ class Servers:
             replicas=2 if marker.replicas is None else marker.replicas,
             witnesses=marker.witnesses,
             durable=marker.durable,
-            plain=self.single_shards.is_service,
+            plain=self._shard_needs_proxy,
             **self._arguments(marker),
         )
 

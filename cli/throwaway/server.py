@@ -16,7 +16,7 @@ from shoal.cli.json_files import write_json
 from shoal.cli.local.current_run import NODES_LINK, VARIABLE
 from shoal.cli.local.directives import NODE_TIMEOUT, lines_of
 from shoal.cli.local.input_files import with_absolute_files
-from shoal.cli.local.shared_port import SOCKET_FILE
+from shoal.cli.local.shared_port import PRIMARY_SOCKET_FILE, SOCKET_FILE
 from shoal.cli.local.state import NO_PROCESS, STATE_FILE, LocalCluster, node_directory
 from shoal.cli.network.addresses import LOCAL_HOST
 from shoal.cli.topology.databases import FIRST_DATABASE
@@ -31,6 +31,7 @@ class Request:
 
     standalone: bool
     single_shard: bool
+    endpoint: str | None
     plain: bool
     durable: bool
     primaries: int | None
@@ -47,7 +48,8 @@ class Throwaway:
 
     def __init__(self, request: Request, folder: Path) -> None:
         self._folder = folder
-        self._is_plain = request.plain or request.single_shard
+        self._uses_primary_endpoint = request.endpoint == "primary"
+        self._is_plain = (request.plain or request.single_shard) and not self._uses_primary_endpoint
         self.database = FIRST_DATABASE if request.plain else 0
         """The database in the URL."""
         self.primaries = 1
@@ -69,7 +71,9 @@ class Throwaway:
         else:
             self.primaries = request.primaries or 3
             self.group = Cluster(primaries=self.primaries, **options)
-        if self._is_plain:
+        if self._uses_primary_endpoint:
+            fix_ports(self.group, FixedPorts(primary_endpoint=request.port))
+        elif self._is_plain:
             fix_ports(self.group, FixedPorts(proxy=request.port))
         else:
             fix_ports(self.group, FixedPorts(first_node=request.port))
@@ -77,6 +81,8 @@ class Throwaway:
     @property
     def url(self) -> str:
         """The value of REDIS_URL, which stays the same after a fault."""
+        if self._uses_primary_endpoint and isinstance(self.group, SingleShard):
+            return self.group.primary_url()
         if self._is_plain and not isinstance(self.group, Server):
             return self.group.stable_url(self.database)
         return self.group.nodes[0].url
@@ -100,9 +106,11 @@ class Throwaway:
         nodes = processes_of(self.group)
         if not (folder / NODES_LINK).exists():
             (folder / NODES_LINK).symlink_to(nodes[0].home.parent)
-            (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / SOCKET_FILE)
+            socket_file = PRIMARY_SOCKET_FILE if self._uses_primary_endpoint else SOCKET_FILE
+            (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / socket_file)
             for node in nodes:
                 node_directory(folder, node.port).symlink_to(node.home)
+        has_shared_port = self._is_plain or self._uses_primary_endpoint
         record = LocalCluster(
             LOCAL_HOST,
             tuple(node.port for node in nodes),
@@ -114,8 +122,8 @@ class Throwaway:
                 for node in nodes
             ),
             standalone=isinstance(self.group, Server),
-            plain_port=self.url_port if self._is_plain else 0,
-            own_plain_ports=tuple(node.plain_port for node in nodes if node.plain_port),
+            plain_port=self.url_port if has_shared_port else 0,
+            own_plain_ports=tuple(node.plain_port for node in nodes) if has_shared_port else (),
             has_url_of_database_0=self.database == 0,
         )
         write_json(folder / STATE_FILE, asdict(record))

@@ -39,7 +39,7 @@ from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.resolver import Resolver
-from shoal.node.runtime.network.shared_port.request import sharing_request
+from shoal.node.runtime.network.shared_port.request import primary_endpoint_request, sharing_request
 from shoal.node.runtime.network.sockets import Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
@@ -187,6 +187,7 @@ class NodeRuntime:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
             if owner_clock is not None:
+                await self._join_primary_endpoint()
                 links = self._simulate_partition, self.primary_connection
                 await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
         return self.exit_status
@@ -210,6 +211,12 @@ class NodeRuntime:
         shared_port = SharedPort(request, self.reactor, tls, self.log)
         await shared_port.start()
         return shared_port
+
+    async def _join_primary_endpoint(self) -> None:
+        if request := primary_endpoint_request():
+            from shoal.node.runtime.network.shared_port.primary_endpoint import serve_primary_endpoint
+
+            await serve_primary_endpoint(request, self.reactor, self.log)
 
     def _serve_http(self, listening: list[socket.socket]) -> None:
         from shoal.node.runtime.http.routes import build_http_server  # most nodes never need it

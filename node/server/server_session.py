@@ -269,6 +269,17 @@ class SentinelSession(ServerSession):
         return self.server.sentinel_pubsub
 
 
+class PrimaryEndpointSession(ServerSession):
+    """A client of the primary endpoint, which an embedded single shard has for tests.
+
+    It sees a standalone Redis: after a demotion, it stays connected, and its writes get READONLY.
+    """
+
+    __slots__ = ()
+
+    is_on_primary_endpoint = True
+
+
 class PlainSession(ServerSession):
     """A client of `cluster-plain-port`. See `plain/`."""
 

@@ -46,6 +46,7 @@ def test_the_command_keeps_its_arguments_streams_and_status(place):
         (["run", "./missing"], 127, "cannot run ./missing"),
         (["run", "--standalone", "--replicas", "0", "echo"], 1, "--replicas is for a cluster"),
         (["run", "--config", "maxmemory much", "echo"], 1, "maxmemory"),
+        (["run", "--endpoint", "primary", "echo"], 1, "needs --single-shard"),
         (["run", "--config", "dir .", "echo"], 1, "sets dir itself"),
         (["run", "--snapshot", "missing.rdb", "echo"], 1, "missing.rdb"),
         (["run", "shoal", "fault", "close", "GET"], 1, "'close' on GET never fired"),
@@ -204,6 +205,20 @@ def test_a_run_takes_a_fixed_port_unless_another_server_has_it(place, options):
     fails 'port {port} .* cannot be used' shoal run --single-shard --port {port} true
     """
     place.passes(script, "--port", str(port), *options)
+
+
+def test_the_primary_endpoint_loses_its_scripts_in_a_failover(place):
+    (port,) = free_ports(1)
+    script = f"""
+    says "URL: redis://127.0.0.1:{port}/0" shoal status "$REDIS_URL"
+    digest=$(app SCRIPT LOAD 'return 1')
+    is OK shoal cli SENTINEL FAILOVER mymaster
+    shoal wait
+    says NOSCRIPT app EVALSHA $digest 0
+    shoal kill "$REDIS_URL"
+    is 1 app INCR n
+    """
+    place.passes(script, "--single-shard", "--endpoint", "primary", "--port", str(port))
 
 
 def test_a_node_of_a_cluster_is_named_by_a_key(place):

@@ -88,6 +88,24 @@ async def test_a_client_follows_a_failover_and_a_reshard(cluster: shoal.Cluster)
         cluster.reshard(to=primary, slots=[20])
 
 
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_slot_in_migration_answers_ask_and_tryagain(cluster: shoal.Cluster, fails_over: bool) -> None:
+    from redis.exceptions import AskError, TryAgainError
+
+    source = settled_primary(cluster, "m")
+    ask(source, "MSET", "{m}:moved", 1, "{m}:left", 2)
+    with cluster.migrating("{m}:moved", b"{m}:missing") as target:
+        assert ask(source, "GET", "{m}:left") == b"2"
+        with pytest.raises(AskError, match=str(target.port)):
+            ask(source, "GET", "{m}:moved")
+        with pytest.raises(TryAgainError):
+            ask(source, "MGET", "{m}:moved", "{m}:left")
+        with pytest.raises(shoal.Error, match="migrating already"), cluster.migrating("m"):
+            pass
+        new_owner = cluster.failover(target) if fails_over else target
+    assert ask(new_owner, "MGET", "{m}:moved", "{m}:left") == [b"1", b"2"]
+
+
 def test_bad_arguments_are_refused(cluster: shoal.Cluster) -> None:
     node = cluster.nodes[0]
     for message, call in {
@@ -95,6 +113,8 @@ def test_bad_arguments_are_refused(cluster: shoal.Cluster) -> None:
         "two sides": lambda: cluster.partition(node, cluster.nodes),
         "collections": lambda: cluster.reshard(to=node, keys="key"),
         "from 0 to 16383": lambda: cluster.reshard(to=node, slots=[16384]),
+        "same hash tag": cluster.migrating("a", "b").__enter__,
+        "each key is an argument": cluster.migrating(["a"]).__enter__,
         "0 primaries": lambda: shoal.Cluster(primaries=0),
     }.items():
         with pytest.raises((TypeError, ValueError), match=message):

@@ -156,7 +156,8 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
     }
     if session.is_on_sentinel_port:
         return {**reply, b"mode": b"sentinel", b"modules": []}
-    reply[b"mode"] = b"standalone" if server.cluster is None or session.is_plain else b"cluster"
+    hides_cluster = session.is_plain or session.is_on_primary_endpoint
+    reply[b"mode"] = b"standalone" if server.cluster is None or hides_cluster else b"cluster"
     reply[b"role"] = b"master" if session.is_plain else server.role_name
     reply[b"modules"] = server.table.fixed_reply(loaded_modules)
     if server.config.availability_zone:

@@ -164,6 +164,7 @@ class Session(Call, ClientConditions):
     """Whether its commands count in the statistics of slots and keys."""
     is_on_sentinel_port: ClassVar[bool] = False
     is_on_plain_port: ClassVar[bool] = False
+    is_on_primary_endpoint: ClassVar[bool] = False
 
     def __init__(self, keyspace: Keyspace, rng: Random, limits: EncodingLimits, default_user: User) -> None:
         super().__init__(keyspace, rng, limits)

@@ -8,4 +8,5 @@ of an application should have the same entry. That node serves them itself, so t
 - `descriptors.py`: how a node that starts gets the sockets.
 - `roster.py`: which node accepts.
 - `shared_port.py`: the tasks of a node.
+- `primary_endpoint.py`: a second shared port, for tests, on which only the primary accepts.
 """

@@ -32,6 +32,11 @@ class Descriptors(NamedTuple):
             socket.send_fds(node, [b"+"], [self.roster, *sockets])
 
 
+def shortest_path(path: str) -> str:
+    """Make a path relative if that is shorter. The path of a Unix socket has at most 104 bytes."""
+    return min(path, os.path.relpath(os.path.realpath(path)), key=len)
+
+
 def offer(path: str, listening: list[socket.socket]) -> Descriptors:
     """Replace the socket at `path`. The caller could bind the port, so no node uses that. Raises OSError."""
     with ExitStack() as undo:

@@ -1,6 +1,6 @@
-"""Reads the request of `cli/local/shared_port.py`.
+"""Reads the requests of `cli/local/shared_port.py`.
 
-It is a variable and no directive, so that the server of an earlier release ignores it.
+They are environment variables instead of directives, so that the server of an earlier release ignores them.
 """
 
 from __future__ import annotations
@@ -13,10 +13,22 @@ from shoal.node.server.config.config import Config
 
 class SharingRequest(NamedTuple):
     attribute: str
-    """That of the directive with the node's own port of the same kind."""
+    """Name of the Config attribute for this node's plain port."""
     port: int
     path: str
     """The Unix socket at which the nodes meet. It tells one cluster from another."""
+
+
+class EndpointRequest(NamedTuple):
+    """The port of the primary endpoint, and the Unix socket through which the nodes share it."""
+
+    port: int
+    path: str
+
+
+def primary_endpoint_request() -> EndpointRequest | None:
+    port, _, path = os.environ.get("SHOAL_PRIMARY_ENDPOINT", "").partition(" ")
+    return EndpointRequest(int(port), path) if port.isdecimal() else None
 
 
 def sharing_request() -> SharingRequest | None:

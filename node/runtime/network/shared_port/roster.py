@@ -38,6 +38,11 @@ class Roster:
                 return False
         return True
 
+    def has_lowest_rank(self) -> bool:
+        """Whether no process has a lower rank than this one. Processes that have ended count too."""
+        self._read()
+        return self._ranks.get(self._myself) == min(self._ranks.values(), default=None)
+
     def _read(self) -> None:
         """The brackets tell a whole record from one that was cut short."""
         unread = os.fstat(self._descriptor).st_size - self._offset

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from functools import partial
 
@@ -11,7 +10,7 @@ import trio
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.network.listener import ACCEPT_SECONDS, RETRY_AFTER_S, accept_forever, accept_some
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.network.shared_port.descriptors import fetch, offer
+from shoal.node.runtime.network.shared_port.descriptors import fetch, offer, shortest_path
 from shoal.node.runtime.network.shared_port.request import SharingRequest
 from shoal.node.runtime.network.shared_port.roster import Roster
 from shoal.node.runtime.network.sockets import ListeningFailed, listen_for_clients
@@ -29,8 +28,7 @@ class SharedPort:
         self._server, self._nursery = reactor.server, reactor.nursery
         self._is_tls = request.attribute == "cluster_plain_tls_port"
         self._admit = partial(tls_clients.accept if self._is_tls else reactor.accept, kind=PlainSession)
-        # The path of a Unix socket has at most 104 bytes.
-        self._path = min(request.path, os.path.relpath(os.path.realpath(request.path)), key=len)
+        self._path = shortest_path(request.path)
         self._roster: Roster | None = None
         self._faults = (False, 0)
         self._refusal = ""

@@ -15,6 +15,8 @@ command, wherever a client may have had good reason to take it for a working pri
 
 Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
 so it then gets MOVED.
+
+The primary endpoint imitates a standalone Redis, so its clients are exempt from rule 1 and from MOVED.
 """
 
 from __future__ import annotations
@@ -75,7 +77,7 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
     if is_replica and is_write:
         now_ms = context.keyspace.steady_ms
         session.told_readonly_ms = session.told_readonly_ms or now_ms
-        if now_ms - session.told_readonly_ms < READONLY_PATIENCE_MS:
+        if session.is_on_primary_endpoint or now_ms - session.told_readonly_ms < READONLY_PATIENCE_MS:
             raise CommandError(READ_ONLY_REPLICA)
     elif is_replica and not _may_read(context, session):
         session.close_after_reply()
@@ -98,7 +100,7 @@ def _may_read(context: ServerContext, session: Session) -> bool:
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:
     demoted_ms = context.gates.demoted_ms
-    if demoted_ms is None:
+    if demoted_ms is None or session.is_on_primary_endpoint:
         return False
     return session.created_ms <= demoted_ms + (JUST_DEMOTED_MS if is_write else 0)
 

@@ -104,7 +104,8 @@ class SingleShard:
         """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                if not (session.is_link or self._redirects(session)):  # a link's commands are handed back
+                # A link's commands are handed back.
+                if not (session.is_link or self._stays_on_replica(session)):
                     self._blocked.forget(session)
                     session.close_after_reply()
 
@@ -116,11 +117,13 @@ class SingleShard:
         self._disconnect_blocked_clients()
         for session in self._context.sessions.values():
             is_idle = session.blocked is None and not session.closing
-            if is_idle and _is_application(session) and not self._redirects(session):
+            if is_idle and _is_application(session) and not self._stays_on_replica(session):
                 session.close_after_reply()
 
-    def _redirects(self, session: Session) -> bool:
-        return session.follows_redirects and session.subscriptions is None and self._view.myself.is_replica
+    def _stays_on_replica(self, session: Session) -> bool:
+        """Whether this node is a replica, and tells this client so with REDIRECT or READONLY."""
+        gets_redirect = session.follows_redirects and session.subscriptions is None
+        return self._view.myself.is_replica and (gets_redirect or session.is_on_primary_endpoint)
 
 
 def _is_application(session: Session) -> bool:

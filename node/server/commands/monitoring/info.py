@@ -40,7 +40,8 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
     if session.is_on_sentinel_port:
         text = sentinel_info_text(session, wanted)
     else:
-        text = (plain_info_text if session.is_plain else info_text)(session.server, wanted)
+        hides_cluster = session.is_plain or session.client.is_on_primary_endpoint
+        text = (plain_info_text if hides_cluster else info_text)(session.server, wanted)
         if wanted:
             text = "\r\n".join(filter(None, [text, *plug_in_sections(session, wanted)]))
         if "reasons" in map(str.lower, wanted):
