@@ -12,7 +12,7 @@ from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
 from tests.sim.bugs import MAX_SEEDS, bugs_of
-from tests.sim.options import DEFAULT_SECONDS, STORIES
+from tests.sim.options import DEFAULT_SECONDS, LASTING_FAULTS, STORIES
 from tests.sim.presets import PRESETS, VARIANTS
 from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
@@ -27,6 +27,8 @@ FEATURES = {
     "--volumes": "data files that are lost, or replaced by old ones",
     "--impatient": "clients that time out, hang up and retry",
     "--all": "all of these but --full and --small",
+    "--liveness": "a fault that stays for good, after the others",
+    "--fresh": "that fault alone, on a new cluster",
 }
 """A share of the seeds has each. Its flag gives it to all."""
 PROGRESS_EVERY = 250
@@ -41,6 +43,7 @@ def parse_arguments() -> argparse.Namespace:
     for name, text in FEATURES.items():
         parser.add_argument(name, action="store_true", help=f"in all seeds: {text}")
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
+    parser.add_argument("--lasting", choices=LASTING_FAULTS, default="", help="the fault that stays for good")
     parser.add_argument("--preset", choices=PRESETS, default="", help="stage the faults of one subject")
     parser.add_argument("--only", default="", help="use one kind of that preset's faults or episodes")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
@@ -105,6 +108,7 @@ def main() -> int:
         arguments.story,
         arguments.preset,
         arguments.only,
+        arguments.lasting,
     )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)

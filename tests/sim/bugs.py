@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from tests.sim.options import STORIES, Options
+from tests.sim.options import STORIES, Options, without_other_faults
 
 if TYPE_CHECKING:
     from pytest import MonkeyPatch
@@ -32,18 +32,22 @@ class Bug:
     features: tuple[str, ...]
     trial: Callable[[int], Any] | None
     """For a bug that a preset finds: the trial for each seed."""
+    lasting_fault: str
 
     def is_likely_with(self, options: Options) -> bool:
         return (
             set(self.faults[:1]) <= set(options.faults)
             and set(self.operations) <= set(options.operations)
             and (not self.story or (options.story == self.story and bool(STORIES[self.story](options))))
+            and self.lasting_fault in ("", options.lasting_fault)
             and bool(self.needs(options))
             and self.directives.items() <= options.directives.items()
         )
 
     def focus(self, options: Options) -> Options:
         """Repeat only what provokes the bug, so that almost any seed finds it."""
+        if self.lasting_fault:
+            return without_other_faults(options)
         return replace(
             options,
             faults=self.faults or ("connection_reset",),
@@ -65,6 +69,7 @@ def bug(
     fault: str = "",
     operation: str = "",
     story: str = "",
+    lasting_fault: str = "",
     needs: Callable[[Options], object] = lambda options: True,
     feature: str = "",
     trial: Callable[[int], Any] | None = None,
@@ -85,6 +90,7 @@ def bug(
             needs,
             tuple(feature.split()),
             trial,
+            lasting_fault,
         )
         return plant
 

@@ -17,11 +17,13 @@ DURABLE_SHARE = 0.3
 FULL_SHARE = 0.25
 SMALL_SHARE = 0.25
 EXTRA_SHARE = 0.1
+LIVENESS_SHARE = 0
 SINGLE_SHARE = 0.7
 """Of the clusters with one shard."""
 LOSS_SHARE, STORY_SHARE = 0.5, 0.4
 MIN_TIMEOUT_MS, MAX_TIMEOUT_MS = 500, 60_000
 TICKS_PER_TIMEOUT = 4
+FRESH_TICKS_PER_TIMEOUT = 10
 
 FAULTS = (
     "kill",
@@ -68,6 +70,20 @@ STORIES: dict[str, Callable[[Options], int]] = {
     "old_nodes_first": lambda options: 4 * bool(options.layout and options.can_restart_whole),
 }
 """Methods of `Stories`, each with its weight in a run. It is 0 if the story does not suit the run."""
+GRAY_FAILURES: dict[str, Callable[[Options], int]] = {
+    "broken_link": lambda options: 3,
+    "broken_replication": lambda options: 3,
+    "full_disk": lambda options: 3 if options.has_files else 1,
+    "hung_disk": lambda options: 3 if options.has_files else 1,
+    "crash_loop": lambda options: 2,
+}
+"""Methods of `GrayFailure`, with weights like those of the stories."""
+DISASTERS: dict[str, Callable[[Options], int]] = {
+    "lost_shard": lambda options: len(options.replicas) > 1,
+    "lost_volume": lambda options: 2 * options.directives["appendonly"],
+}
+"""Methods of `Disaster`."""
+LASTING_FAULTS = GRAY_FAILURES | DISASTERS
 LAYOUTS = tuple(Layout(*each) for each in [*[(1, 2), (2, 1), (3, 1)] * 3, (2, 2), (1, 3)])
 ALL = frozenset(["durable", "layout", "shared", "plain", "migrations", "volumes", "impatient"])
 SMALL_SHAPES = (
@@ -112,6 +128,9 @@ class Options:
     leaves_nodes_down: bool = False
     """Whether a minority stays down for a while after the faults."""
     story: str = ""
+    lasting_fault: str = ""
+    """That of the liveness phase, if the run has one."""
+    ticks_per_timeout: int = TICKS_PER_TIMEOUT
     layouts: tuple[Layout, ...] = ()
     """Those that the operator chooses from."""
     spares: int = 0
@@ -160,7 +179,7 @@ class Options:
     @property
     def tick_ms(self) -> int:
         """The interval of the nodes' periodic work. At ten ticks a second, a long run would mostly idle."""
-        return max(CRON_MS, self.node_timeout_ms // TICKS_PER_TIMEOUT)
+        return max(CRON_MS, self.node_timeout_ms // self.ticks_per_timeout)
 
 
 def draw_options(
@@ -233,6 +252,28 @@ def _add_layout(options: Options, rng: Random, *, most_shards: int) -> Options:
 
 def with_story(options: Options, story: str) -> Options:
     return replace(options, story=story) if STORIES[story](options) else options
+
+
+def with_lasting_fault(options: Options, seed: int, share: float, kind: str = "") -> Options:
+    """Give a share of the seeds a liveness phase. With `kind`, each seed that it suits gets that fault."""
+    if kind and LASTING_FAULTS[kind](options):
+        return replace(options, lasting_fault=kind)
+    rng = Random(f"lasting fault {seed}")
+    (drawn,) = rng.choices(list(LASTING_FAULTS), [weigh(options) for weigh in LASTING_FAULTS.values()])
+    return replace(options, lasting_fault=drawn) if rng.random() < share else options
+
+
+def without_other_faults(options: Options) -> Options:
+    """Leave only the liveness phase. Such a run can afford more ticks, which tightens its time limit."""
+    return replace(
+        options,
+        duration_ms=0,
+        operations=(),
+        workers=0,
+        leaves_nodes_down=False,
+        story="",
+        ticks_per_timeout=FRESH_TICKS_PER_TIMEOUT,
+    )
 
 
 def _add_clients_and_ending(options: Options, rng: Random) -> Options:

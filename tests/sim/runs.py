@@ -18,7 +18,17 @@ from shoal.node.server.state.context import NodeStopped
 from tests.sim.bugs import BUGS, MAX_SEEDS, Bug, bugs_of, planted
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.options import ALL, DEFAULT_SECONDS, EXTRA_SHARE, Options, draw_options, with_story
+from tests.sim.options import (
+    ALL,
+    DEFAULT_SECONDS,
+    EXTRA_SHARE,
+    LIVENESS_SHARE,
+    Options,
+    draw_options,
+    with_lasting_fault,
+    with_story,
+    without_other_faults,
+)
 from tests.sim.presets import PRESETS
 from tests.sim.world import World
 
@@ -60,6 +70,7 @@ class Settings:
     story: str = ""
     preset: str = ""
     only: str = ""
+    lasting_fault: str = ""
 
     @property
     def planted(self) -> Bug | None:
@@ -75,7 +86,18 @@ class Settings:
         )
         options = with_story(options, self.story) if self.story else options
         options = replace(options, counts_copies=not bug or "too few copies" in bug.violation)
+        options = self._add_liveness(options, seed)
         return bug.focus(options) if self.is_focused else options
+
+    def _add_liveness(self, options: Options, seed: int) -> Options:
+        """A planted bug gets only the lasting fault that it asks for."""
+        bug = self.planted
+        share = 0 if bug else LIVENESS_SHARE
+        if "liveness" in self.features or "fresh" in self.features:
+            share = 1
+        kind = self.lasting_fault or (bug.lasting_fault if bug else "")
+        options = with_lasting_fault(options, seed, share, kind)
+        return without_other_faults(options) if "fresh" in self.features else options
 
     def _stage(self, seed: int) -> Any:
         if self.preset:
@@ -86,6 +108,7 @@ class Settings:
         flags = (
             "".join(f" --{name}" for name in self.features)
             + f" --story {self.story}" * bool(self.story)
+            + f" --lasting {self.lasting_fault}" * bool(self.lasting_fault)
             + f" --plant {self.bug}" * bool(self.bug)
             + f" --preset {self.preset}" * bool(self.preset)
             + f" --only {self.only}" * bool(self.only)
@@ -115,7 +138,11 @@ class Settings:
         )
         counts = world.counts
         counts.update(
-            {"seeds": 1, "violations": int(bool(problem)), "simulated seconds": 0 if trial else self.seconds}
+            {
+                "seeds": 1,
+                "violations": int(bool(problem)),
+                "simulated seconds": 0 if trial else options.duration_ms // 1000,
+            }
         )
         counts["CPU milliseconds"] = round(1000 * (time.process_time() - started))
         return Result(

@@ -47,13 +47,15 @@ from tests.sim.clients import BUSY_SLOTS, TAG_OF, Clients
 from tests.sim.faults import Faults
 from tests.sim.filler import FullNodes
 from tests.sim.layout import write_nodes_conf
+from tests.sim.liveness.disasters import Disaster
+from tests.sim.liveness.gray_failures import GrayFailure
 from tests.sim.loss_budget import LossBudget
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import BUS_PORT, Ending, Node
 from tests.sim.nodes.process import running
 from tests.sim.nodes.storage import File
 from tests.sim.operator import Operator
-from tests.sim.options import Options
+from tests.sim.options import DISASTERS, GRAY_FAILURES, Options
 from tests.sim.provider import Provider, layout_of
 from tests.sim.shared_state.sharing import FILE as SHARED_FILE
 from tests.sim.shortcuts import shortcuts
@@ -80,6 +82,7 @@ class World(Cluster):
         self._known: dict[Node, set[str]] = {}
         self._forgotten: set[str] = set()
         self.faults = Faults(self, Random(f"{seed} faults"))
+        self._liveness_rng = Random(f"{seed} liveness")
         self.witnesses, self.spare = [], None
         if options.layout:
             for _ in range(options.layout.nodes + options.spares):
@@ -232,11 +235,14 @@ class World(Cluster):
             self._run_with_faults()
             if self.options.leaves_nodes_down or self.alive != self.nodes:
                 self.stories.judge()
-            self.converge(self._repair_and_list_problems)
+            self.settle()
             if self.options.story:
                 self.stories.tell(self.options.story)
-                self.converge(self._repair_and_list_problems)
+                self.settle()
                 self.last_copies.check()
+            if self.options.lasting_fault in GRAY_FAILURES:
+                GrayFailure(self, self._liveness_rng).run(self.options.lasting_fault)
+                self.settle()
             self.writes.check_history(self.clients.finish())
             self.converge(lambda: list(unfinished(self)))
             self.jobs.check()
@@ -256,6 +262,14 @@ class World(Cluster):
             self.counts["seeds with a single shard"] += self.options.is_single_shard
             if self.full_nodes is not None:
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
+            if self.options.lasting_fault in DISASTERS:
+                Disaster(self, self._liveness_rng).run(self.options.lasting_fault)
+
+    def stop_checkers(self) -> None:
+        """Stop informing the safety checkers, before an operator gives up data."""
+        self._checkers = []
+        self._turn_checks = []
+        self._bus_checkers = []
 
     def _require_rest(self) -> None:
         """A quiet cluster takes no step for its layout, and stops exchanging records."""
@@ -313,6 +327,10 @@ class World(Cluster):
             pause_ms = min(2 * pause_ms, self.options.tick_ms)
         for checker in self._checkers:
             checker.converged()
+
+    def settle(self) -> None:
+        """Run until the cluster is healthy. The operator finishes what faults have interrupted."""
+        self.converge(self._repair_and_list_problems)
 
     def _repair_and_list_problems(self) -> list[str]:
         """A good state counts only if it outlasts the packets in transit."""

@@ -90,6 +90,14 @@ class OutagesAreExplained(Checker):
             check_explained(nodes, lasting)
 
 
+def check_named(nodes: Sequence[Node], faulty: Node, fault: str) -> None:
+    """Require a finding about a faulty node, unless the cluster has forgotten it."""
+    survey = survey_of([node for node in nodes if node.is_responsive])
+    problems = [each for each in diagnose(survey) if not (each.is_warning or each.cause.startswith("clock"))]
+    if faulty.id in survey.members and not any(faulty.id in each.nodes for each in problems):
+        raise Violation(f"the diagnosis does not report the {fault}")
+
+
 def check_explained(nodes: Sequence[Node], unserved: int) -> None:
     survey = survey_of(nodes)
     problems = [each for each in diagnose(survey) if not (each.is_warning or each.cause.startswith("clock"))]

@@ -18,6 +18,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.network.addresses import is_ip
 from shoal.cli.network.client import Credentials
 from shoal.cli.node_names import resolve_node_options
+from shoal.cli.observe import observer, reader
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.network import Address
 from tests.sim.nodes.node import Node
@@ -104,11 +105,13 @@ def run_tool(
     async def main() -> int | None:
         with clock.scope:
             if "seed" in options:
-                await resolve_node_options(options, Credentials())
-            return await options.declaration.bind(options, Credentials(), Printer(as_json=True, out=out))()
+                await resolve_node_options(options, credentials)
+            return await options.declaration.bind(options, credentials, Printer(as_json=True, out=out))()
         return None
 
     clock = _Clock(cluster)
+    wall_clock = SimpleNamespace(time=clock.current_time)
+    credentials = Credentials(password=cluster.network.password or None)
     host, port = next(iter(published)) if published else (first or cluster.alive[0]).address
     options, out = _parser().parse([*command.split(), f"{host}:{port}", *map(str, arguments)]), io.StringIO()
     if command != "create":
@@ -116,6 +119,8 @@ def run_tool(
     trio._core._run._r.seed(cluster.rng.random())  # trio shuffles its tasks; this is its hook for Hypothesis
     with (
         patch.object(trio, "open_tcp_stream", connect),
+        patch.object(reader, "time", wall_clock),
+        patch.object(observer, "time", wall_clock),
         patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
     ):
         status = trio.run(main, clock=clock)
