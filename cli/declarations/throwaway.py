@@ -17,6 +17,10 @@ from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 _OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
 _OF_ALL_SERVERS = ("port", "password", "snapshot", "config")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
+_FAULTS = (
+    "error", "delay", "close", "lost-reply",
+    "noscript", "expire", "drop-subscribers", "readonly", "lost-write",
+)  # fmt: skip
 _POLL_SECONDS = 0.05
 
 
@@ -111,7 +115,7 @@ class Fault(_InsideRun):
 
     def add_options(self, parser: ArgumentParser) -> None:
         add = parser.add_argument
-        add("kind", choices=("error", "delay", "close", "lost-reply", "clear"), help="what happens")
+        add("kind", choices=(*_FAULTS, "clear"), help="what happens")
         # With nargs="?", argparse would skip it if an option comes first.
         add("name", metavar="COMMAND", help="such as SET or 'CONFIG GET' (default: any)").required = False
         parser.usage = "%(prog)s KIND [COMMAND] [OPTION ...]"

@@ -12,10 +12,22 @@ from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.rules import Rule
 
-Kind = Literal["error", "delay", "close", "lost-reply"]
+Kind = Literal[
+    "error",
+    "delay",
+    "close",
+    "lost-reply",
+    "noscript",
+    "expire",
+    "drop-subscribers",
+    "readonly",
+    "lost-write",
+]
 KINDS: tuple[str, ...] = get_args(Kind)
+RESUBSCRIBE_MS = 1500
+"""How long "drop-subscribers" holds a message, so that the subscribers can return."""
 _DEFAULT_ERROR = "ERR simulated fault"
-_NO_MATCH = "no such command ran (a client may send another, such as INCRBY for INCR)"
+_NO_MATCH = "no such command ran that it can affect (a client may send another, such as INCRBY for INCR)"
 _MAX_SECONDS = 86400
 
 
@@ -45,6 +57,8 @@ class CommandFaults(ABC):
 
         Args:
             kind: "error", "delay" or "close" before the command runs, or "lost-reply" after it has run.
+                "noscript", "expire", "drop-subscribers", "readonly" and "lost-write" are the other effects
+                of a failover. Each matches only the commands that it can affect.
             command: A name such as "INCR" or "CONFIG GET". By default, any that does not set up a connection.
             key: A pattern as for KEYS, which one of the command's keys must match.
             count: How many commands fail, on all nodes together. None means all.
@@ -102,6 +116,8 @@ def _effect(kind: str, error: str | None, seconds: float | None) -> dict[str, An
         raise ValueError(f"the kinds of fault are {', '.join(KINDS)}, not {kind!r}")
     if (error is not None and kind != "error") or (seconds is not None and kind != "delay"):
         raise ValueError('error is only for the kind "error", and seconds only for "delay"')
+    if kind == "drop-subscribers":
+        return {"delay_ms": RESUBSCRIBE_MS}
     if kind == "delay":
         if seconds is None or not 0 < seconds <= _MAX_SECONDS:
             raise ValueError(f"a delay needs seconds above 0 and up to {_MAX_SECONDS}, not {seconds!r}")

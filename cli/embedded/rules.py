@@ -19,12 +19,23 @@ class Received(NamedTuple):
     """The patterns of SORT whose keys may be in another slot."""
     database: int
     is_clustered: bool
-    client: int = 0
+    client: str = ""
+    """The connection's ID and address, as its line of CLIENT LIST begins."""
     is_in_script: bool = False
+    is_queued: bool = False
     writes: bool = False
-    """Whether a fault with `only_writes` selects it: it runs now, and may write."""
+    """Whether it runs now, and may write or publish."""
     queued: Sequence[Received] = ()
     watched: Sequence[str] = ()
+    volatile: Sequence[str] = ()
+    persistent: Sequence[str] = ()
+    """Its existing keys with and without a TTL, before it runs. For a flush, the keys of its database."""
+    pops_for_good: bool = False
+    """Whether it takes an element from a list, and the server keeps no copy."""
+    is_during_delay: bool = False
+    """Whether a fault was holding another client's command."""
+    exposed_to: Sequence[str] = ()
+    """The kinds of fault that would make a difference for it."""
     fault: str = ""
     """The path of the rule that has hit it."""
 

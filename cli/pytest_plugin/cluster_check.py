@@ -39,7 +39,7 @@ class ClusterCheck:
         config.add_cleanup(cleanup.close)
         self._rule = cleanup.enter_context(closing(Rule(None, "record")))
         cleanup.enter_context(everywhere(self._rule))
-        self._last_commands: dict[int, Received] = {}
+        self._last_commands: dict[str, Received] = {}
         self._checked = 0
         self._found: dict[str, tuple[Refusal, dict[str, None]]] = {}
 

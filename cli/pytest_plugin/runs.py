@@ -165,7 +165,7 @@ def _watching(run: Run, config: pytest.Config) -> Iterator[None]:
     with closing(Rule(None, "record")) as record, ExitStack() as stack:
         rules = [record]
         if run.lose:
-            fault = Rule(None, "lost-reply", only_writes=True, skip=run.lose - 1, count=1)
+            fault = Rule(None, "lost-reply", exposed_to="lost-reply", skip=run.lose - 1, count=1)
             rules.append(stack.enter_context(closing(fault)))
         stack.enter_context(everywhere(*rules))
         if run.finds_call_site:
@@ -174,7 +174,11 @@ def _watching(run: Run, config: pytest.Config) -> Iterator[None]:
         yield
         stack.close()
         # The test's own faults come first, and hide their commands from this one.
-        run.writes = [each for each in record.read() if each.writes and each.fault in ("", rules[-1].path)]
+        run.writes = [
+            each
+            for each in record.read()
+            if "lost-reply" in each.exposed_to and each.fault in ("", rules[-1].path)
+        ]
         run.lost = next((each for each in run.writes if each.fault), None)
 
 

@@ -12,7 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from shoal.node.server.faults import Fault, Faults
+from shoal.node.server.faults.interceptor import Faults
+from shoal.node.server.faults.state import Fault
 from shoal.node.server.server import Server
 from shoal.support.own_connections import is_own
 

@@ -265,3 +265,63 @@ def test_a_single_shard_returns_a_pop_whose_reply_was_lost():
             with client, shard.fault("lost-reply", "BLPOP"):
                 client.rpush("jobs", "first")
                 assert client.blpop(["jobs"], 0) == (b"jobs", b"first")
+
+
+@pytest.fixture(params=["server", "cluster"])
+def primary(request):
+    """The client port of the node that has the key k."""
+    group = request.getfixturevalue(request.param)
+    group.reset()
+    return Port(group, group.port if request.param == "server" else group.primary_of("k").port)
+
+
+def test_scripts_are_gone_until_the_fault_ends(primary):
+    (digest,) = primary("SCRIPT LOAD return(7)")
+    with primary.fault("noscript"):
+        assert primary("INCR k") == ["1"]
+        answers = primary(f"EVALSHA {digest} 1 k; EVALSHA {digest} 1 k")
+        assert [each.split()[0] for each in answers] == ["NOSCRIPT"] * 2
+    assert primary(f"EVALSHA {digest} 1 k") == ["7"]
+
+
+def test_only_a_key_with_a_ttl_expires(primary):
+    with primary.fault("expire"):
+        assert primary("INCR k; INCR k; EXPIRE k 1000; INCR k; TTL k") == ["1", "2", "1", "1", "-1"]
+
+
+def test_an_expiry_aborts_a_transaction_that_watches_the_key(primary):
+    with primary.fault("expire", "INCR"):
+        assert primary("SET k 1 EX 1000; WATCH k; MULTI; INCR k; EXEC; EXISTS k")[-1] == "0"
+
+
+def test_subscribers_are_dropped_before_a_message(port):
+    with port.send("SUBSCRIBE news") as subscriber:
+        subscriber.receive()
+        with port.fault("drop-subscribers"), port.send("PUBLISH news hello"):
+            assert replies(subscriber, 1) == []
+
+
+def test_only_old_connections_get_readonly(server):
+    server.reset()
+    port = Port(server, server.port)
+    with port.send("PING") as old:
+        old.receive()
+        with server.fault("readonly"):
+            answers = port("MULTI; INCR k; EXEC; EXISTS k; PUBLISH news hello")
+            assert [each.split()[0] for each in answers] == ["OK", "READONLY", "EXECABORT", "0", "0"]
+            assert port("INCR k") == ["1"]
+            old.send(("INCR", "k"))
+            assert old.receive().text.startswith("READONLY")
+        assert old.call("INCR", "k").text == "2"
+
+
+def test_a_lost_write_is_acknowledged_and_also_gone_after_a_restart():
+    with shoal.Server(password=PASSWORD, config={"appendonly": "yes", "appendfsync": "always"}) as server:
+        port = Port(server, server.port)
+        port("RPUSH k a; EXPIREAT k 9999999999")
+        with server.fault("lost-write", count=3):
+            assert port("RPUSH k b; LLEN k; DEL k; SET new 1") == ["2", "1", "1", "OK"]
+        state = "LLEN k; EXPIRETIME k; EXISTS new"
+        assert port(state) == ["1", "9999999999", "0"]
+        server.restart()
+        assert port(state) == ["1", "9999999999", "0"]

@@ -63,7 +63,7 @@ class Gate(NamedTuple):
 
 
 class Interceptor(Protocol):
-    """Sees the commands of a test's clients. See `faults.py`."""
+    """Sees the commands of a test's clients. See `faults/`."""
 
     def intercept(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool: ...
 
