@@ -161,6 +161,8 @@ def _mark_failed(context: Context, node: Node) -> None:
 def receive_pong(context: Context, node: Node) -> None:
     """Handle a PONG on our link to `node`. It always clears PFAIL, and may clear FAIL."""
     node.pong_received_ms = context.now_ms
+    if node.refused_ms:
+        node.returned_ms = context.now_ms
     node.ping_sent_ms = node.refused_ms = 0
     node.has_resigned = False
     for replica in node.replicas:

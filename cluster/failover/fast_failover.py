@@ -13,6 +13,8 @@ The rule:
 - A primary with an AOF may have writes that no replica has, and brings them back when it restarts. So with
   `cluster-fast-failover auto`, a primary is suspected early only if its own headers have allowed that. It
   allows it without an AOF, and in durable mode, where a replica has every acknowledged write.
+- A primary in a crash loop is back before each timeout, but serves nobody. Once the loop has lasted a node
+  timeout, it has had its chance to restart, and a replica takes over at its next exit.
 - A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
   cluster_state.py).
 Why it ends: the node timeout runs all the while, and then the rules of failure_detection.py apply.
@@ -34,6 +36,7 @@ SIBLING_WAIT_MS = 200
 """How long a replica waits for the final offsets of its siblings. One may be paused, or be a Redis node."""
 SAME_EXIT_MS = 1000
 """A primary link that closed this long before the bus link was already broken when the primary exited."""
+CRASH_LOOP_EXITS = 3
 
 
 def suspect_if_exited(context: Context, node: Node) -> None:
@@ -87,8 +90,14 @@ def _has_exited(context: Context, node: Node) -> bool:
 
 def _may_skip_timeout(context: Context, node: Node) -> bool:
     if context.settings.fast_failover == "auto":
-        return node.is_replica or node.allows_early_replacement
+        return node.is_replica or node.allows_early_replacement or _is_in_crash_loop(context, node)
     return context.settings.fast_failover == "yes"
+
+
+def _is_in_crash_loop(context: Context, node: Node) -> bool:
+    """Whether the node has kept exiting for a node timeout, up to its latest exit or its return from that."""
+    duration_ms = (node.refused_ms or node.returned_ms) - node.first_exit_ms
+    return node.exits >= CRASH_LOOP_EXITS and duration_ms >= context.settings.node_timeout_ms
 
 
 def _can_replace(context: Context, primary: Node) -> bool:
@@ -98,7 +107,7 @@ def _can_replace(context: Context, primary: Node) -> bool:
         and context.primary_link_lost_ms > primary.ping_sent_ms - SAME_EXIT_MS
     )
     return (
-        is_up_to_date
+        (is_up_to_date or _is_in_crash_loop(context, primary))
         and context.may_take_over_early
         and election.can_start(context)
         and (election.knows_final_offsets(context) or context.now_ms >= primary.refused_ms + SIBLING_WAIT_MS)

@@ -17,6 +17,8 @@ from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.view import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000
+MIN_STABLE_UPTIME_MS = 3000
+"""A restarted primary accepts no write for two seconds, so it can crash on its first one only after that."""
 STABLE_LINK_MS = 100
 REDIAL_MS_PER_PAIR = 3
 """The pause before we dial a failing node again, for each pair of a member and a failing node."""
@@ -85,7 +87,7 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     """
     node.link = None
     if event.refused and node.was_connected and not (node.refused_ms or node.handshake):
-        node.refused_ms = context.now_ms
+        _count_exit(context, node)
     if (error := event.error) and not node.handshake:
         context.record(Note(Kind.BUS, node.id, f"No link to bus port {node.bus_port} of {node.id}: {error}"))
     if node.ping_sent_ms == 0 and not node.handshake:
@@ -96,6 +98,16 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     elif node.was_connected and not (event.refused or node.is_failing):
         # A process that is exiting resets a dial. Fast failover waits for the refusal of the next one.
         context.must_redial = True
+
+
+def _count_exit(context: Context, node: Node) -> None:
+    """Record the first refused connection since the node's last PONG (see fast_failover.py)."""
+    node.refused_ms = context.now_ms
+    uptime_ms = context.now_ms - node.returned_ms
+    if not node.exits or uptime_ms > max(context.settings.node_timeout_ms, MIN_STABLE_UPTIME_MS):
+        node.exits = 0
+        node.first_exit_ms = context.now_ms
+    node.exits += 1
 
 
 def close(context: Context, node: Node) -> None:

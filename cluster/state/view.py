@@ -87,6 +87,8 @@ class Node:
     - `inbound_link` is the newest link that it has opened to us, or 0. Once closed, one in use replaces it.
     - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
       first refused connection since its last PONG.
+    - `exits` counts its exits in a row since `first_exit_ms`, with only short runs between them.
+      `returned_ms` is its first PONG after the last one.
     - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
     - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
     - `lacks_link_proof` is set if its last header said that it proves no secret on the client port.
@@ -154,6 +156,9 @@ class Node:
     dialed_ms: int = 0
     failed_at_ms: int = 0
     refused_ms: int = 0
+    exits: int = 0
+    first_exit_ms: int = 0
+    returned_ms: int = 0
     voted_about_ms: int = 0
     voted_for: str = ""
     voted_in_epoch: int = 0
