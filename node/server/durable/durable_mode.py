@@ -21,6 +21,8 @@ from shoal.node.server.writes.replica import Replica
 
 RECONNECT_MS = 1000
 """How long any write waits for an absent replica. Replicas reconnect whenever the term changes."""
+BACKPRESSURE_MS = 1000
+"""How long writes may wait without any confirmation, before new ones wait instead of running."""
 CLEAN_UP_MS = 100
 
 MAY_BE_OUTDATED = "Another node of this shard may have newer data"
@@ -47,6 +49,9 @@ class DurableMode:
         self.disconnected_clients = 0
         self._had_replicas, self._had_replicas_ms = False, 0
         self._reviewed_ms = self._cleaned_up_ms = 0
+        self._last_confirmed = 0
+        """The confirmed sequence number at the last review. It was new at `_last_confirmed_ms`."""
+        self._last_confirmed_ms = 0
         context.gates.is_durable = True
         for session in context.sessions.values():
             is_running = session.blocked is not None or session.in_exec
@@ -146,7 +151,8 @@ class DurableMode:
             self._reviewed_ms = context.keyspace.steady_ms
             if (marker := confirmations.marker_to_record(state)) is not None:
                 self._cluster.step(MarkerCopied(marker))
-            confirmations.update_members(state)
+            if not self._cluster.save_error:  # after a restart, we must know every member
+                confirmations.update_members(state)
             self._update_gates(confirmations, is_unused=is_unused)
         return self._stream.marker is not last or bool(context.effects)
 
@@ -173,7 +179,10 @@ class DurableMode:
             problem = MAY_BE_OUTDATED
         elif confirmations.waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
-        cannot_confirm = problem == UNCONFIRMED or not (problem or has_replicas)
+        gates.confirmations_stalled = self._is_stalled(confirmations) and has_replicas and not problem
+        cannot_confirm = (
+            problem == UNCONFIRMED if problem else gates.confirmations_stalled or not has_replicas
+        )
         if (problem, lacks_replicas, cannot_confirm) != (
             gates.durability_problem,
             gates.lacks_durable_replicas,
@@ -187,6 +196,14 @@ class DurableMode:
         elif self.held.clients and now_ms >= self._cleaned_up_ms + CLEAN_UP_MS:
             self._cleaned_up_ms = now_ms
             self.held.forget_closed()
+
+    def _is_stalled(self, confirmations: Confirmations) -> bool:
+        """Whether no waiting write has been confirmed for too long. Replicas that only lag do not count."""
+        now_ms = self._context.keyspace.steady_ms
+        if self._stream.confirmed_sequence != self._last_confirmed:
+            self._last_confirmed = self._stream.confirmed_sequence
+            self._last_confirmed_ms = now_ms
+        return min(confirmations.waited_ms, now_ms - self._last_confirmed_ms) > BACKPRESSURE_MS
 
     def _set_gates(self, problem: str, *, lacks_replicas: bool, cannot_confirm: bool) -> None:
         gates = self._context.gates
@@ -234,6 +251,7 @@ class DurableMode:
     def _open_gates(self) -> None:
         self.confirmations = None
         self._context.gates.sends_markers = False
+        self._context.gates.confirmations_stalled = False
         self._context.gates.marker_requests.clear()
         self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 
@@ -241,7 +259,7 @@ class DurableMode:
         marker, gates = self._stream.marker, self._context.gates
         if gates.durability_problem in (MAY_BE_OUTDATED, NO_DIRECTIVE) or self.state.is_recovering:
             status = "recovering"
-        elif gates.durability_problem:
+        elif gates.durability_problem or gates.confirmations_stalled:
             status = "unconfirmed"
         else:
             status = "no-replicas" if gates.lacks_durable_replicas else "ok"

@@ -1,11 +1,13 @@
 """Decides which commands wait during an outage, instead of running or being refused.
 
-How it arises: a primary in durable mode has too few replicas, so the reply to a new write would be held.
+How it arises: a primary in durable mode has too few replicas, or they have stopped confirming. The reply to
+a new write would be held.
 Why it matters: a client that gives up on the reply to a pop has lost the element. And a worker that gets an
-error for a pop may exit.
+error for a pop may exit. Each retry of any other write would run again.
 The rule: no write starts while it cannot be confirmed. A pop waits for as long as that lasts. Another write
-waits until the replicas have had time to reconnect, and then gets NOREPLICAS. While a single shard has a
-short outage (see `cluster/outage.py`), every command waits that could not be served.
+waits until absent replicas have had time to reconnect, and then gets NOREPLICAS. For stalled ones, it waits
+until `repl-timeout`. While a single shard has a short outage (see `cluster/outage.py`), every command waits
+that could not be served.
 """
 
 from __future__ import annotations

@@ -107,7 +107,9 @@ class Gates:
     sends_markers = False
     """Whether this node is a primary in durable mode."""
     cannot_confirm = False
-    """Whether it has too few working replicas at this moment."""
+    """Whether a new write could not be confirmed now, and so must not start."""
+    confirmations_stalled = False
+    """Whether its replicas are connected, but have confirmed none of the waiting writes for a second."""
     lacks_durable_replicas = False
     """Whether its replicas have had time to reconnect, and there are still too few."""
 
