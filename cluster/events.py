@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.health import Health
+from shoal.cluster.state.health import Health, ReplicaLink
 from shoal.cluster.state.markers import Keeping, Marker
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -105,6 +105,15 @@ class HealthChanged:
     why_not_serving: str = ""
     is_unlinked: bool = False
     """With CUT_OFF: no replica is linked. One may think so, because it has missed our restart."""
+
+
+class ReplicasObserved(NamedTuple):
+    """The state of a primary's replication links. Step this before each tick."""
+
+    links: dict[str, ReplicaLink]
+    """The connected replicas, by node ID."""
+    blocks_writes: bool
+    """Whether durable writes have waited for a replica for over a second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -392,6 +401,7 @@ Event = (
     | HostnameResolved
     | LoginTried
     | ReplicationProgress
+    | ReplicasObserved
     | HealthChanged
     | DataLoaded
     | DatasetCopied

@@ -10,7 +10,7 @@ To drive it:
   saves a new node's identity. The first `Tick` opens the links.
 - Step `Tick` whenever `next_deadline()` is reached. Any step can bring it forward to `timer_deadline()`.
 - If replication has progressed, step `ReplicationProgress` before the next tick or message.
-- If the node's health has changed, step `HealthChanged` before the next tick.
+- Before each tick, step `ReplicasObserved`, and `HealthChanged` if the node's health has changed.
 - Step `WritesPaused` right after performing `PauseWrites`. Only then does the primary announce its final
   offset.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
@@ -47,6 +47,7 @@ from shoal.cluster.events import (
     RecordHandoff,
     ReplicaAhead,
     ReplicaLoading,
+    ReplicasObserved,
     ReplicationProgress,
     SetSlot,
     SetSlotImporting,
@@ -65,6 +66,7 @@ from shoal.cluster.failover import (
     failure_detection,
     fast_failover,
     manual_failover,
+    replica_progress,
     resignation,
     shard_data,
 )
@@ -82,6 +84,7 @@ from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
 from shoal.cluster.state.sentinel_state import Report
+from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.ticks import Ticker
@@ -207,6 +210,11 @@ class ClusterMachine:
         """Whether a node of this shard has reported that it could not serve."""
         return reports.health_of(self._context, node).is_broken
 
+    @property
+    def stalled_replicas(self) -> frozenset[str]:
+        """The IDs of this primary's replicas that make no progress (see replica_progress.py)."""
+        return self._context.progress.stalled
+
     def priority_of(self, node: Node) -> int:
         """A replica's `replica-priority`, as far as it is known and applies."""
         report = self.report_of(node)
@@ -238,6 +246,11 @@ class ClusterMachine:
     def hidden_slots(self) -> int:
         """The slots whose keys are here only as the copy of a migration."""
         return handoffs.hidden_slots(self.view)
+
+    @property
+    def awaited_replicas(self) -> list[Node]:
+        """The replicas that must acknowledge each step of a migration."""
+        return handoffs.awaited_replicas(self._context, own_shard(self.view))
 
     def primary_or_placeholder(self, ip: str, port: int) -> Node:
         """Our primary, or a node without an ID at this address if the view has lost it."""
@@ -284,6 +297,9 @@ class ClusterMachine:
                 packets.receive(context, event)
             case ReplicationProgress():
                 _record_progress(context, event)
+            case ReplicasObserved():
+                replica_progress.observe(context, event)
+                return context.finish()  # the tick that follows runs the other rules
             case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
                 return self._set_slot(event)
             case LinkConnected(link):

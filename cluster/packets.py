@@ -24,19 +24,19 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
-from shoal.cluster.layout import discovery, join, specs, statuses
+from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, old_files, ownership
-from shoal.cluster.state import record, sentinel_state, term_state, voter_list
+from shoal.cluster.state import layout_status, record, sentinel_state, spec, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import compaction, keepers, reconfiguration
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
-_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, discovery.MODULE_ID, specs.MODULE_ID)
+_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, discovery.MODULE_ID, spec.MODULE_ID)
 
 
 def receive(context: LayoutContext, event: MessageReceived) -> None:
@@ -68,7 +68,7 @@ def _on_introduction(
     """The two nodes need not know each other, and this link need not be the sender's usual one."""
     if message.module == discovery.MODULE_ID:
         join.receive_hello(context, event, message, header, link)
-    elif message.module == specs.MODULE_ID:
+    elif message.module == spec.MODULE_ID:
         join.receive_notice(context, event, message, header, link)
     elif message.kind == newcomer.INVITATION:
         newcomer.receive_invitation(context, message, header, link, event.peer_ip)
@@ -115,7 +115,7 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             compaction.receive(sender, module)
         case Module() as module if module.module == sentinel_state.MODULE_ID:
             requested_failover.receive(context, sender, module, link)
-        case Module() as module if module.module == statuses.MODULE_ID:
+        case Module() as module if module.module == layout_status.MODULE_ID:
             statuses.receive(context, sender, module, link)
 
 

@@ -7,8 +7,8 @@ The rule: after a node timeout in such a state, the primary asks a replica for a
 no write and marks no node as failed. It does so only if
 - the replica may fail over, reports no problem of its own, is linked and has every accepted write;
 - a majority of the voters is connected. A node that cannot save nodes.conf does not count;
-- in durable mode, enough nodes or spares are left to confirm the replica's writes. Otherwise even reads would
-  stop for good.
+- in durable mode, enough nodes are left to confirm the replica's writes. Otherwise even reads would stop for
+  good. With a layout, a spare joins the shard as soon as its primary has a disk fault.
 The primary's state may itself keep replicas from linking. In durable mode the failover is then forced, and
 the term shows that the replica has every acknowledged write. Without that mode, the primary must have served
 nothing since its start, and hear from all its replicas. It pauses writes, and asks the one with most data.
@@ -32,7 +32,6 @@ from shoal.cluster.state.health import Health, Resignation
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import keepers
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, the reserve may last for only one."""
@@ -114,29 +113,23 @@ def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | st
         return "no replica is healthy"
     if missing := quorums.what_is_missing(context, able):
         return "too few voters can vote" if missing == quorums.NO_MAJORITY else "too few nodes have its data"
-    left = len(replicas) - 1 + (context.myself in able) + _count_spares(context, able)
+    left = len(replicas) - 1 + (context.myself in able)
     if left < context.settings.durable_replicas:
         return "too few nodes could confirm the writes of a new primary"
     untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
-    return reports.best_replica(untried or candidates, is_forced=not linked)
-
-
-def _count_spares(context: Context, able: list[Node]) -> int:
-    """Those that the layout would give to our successor. Only the cluster record lets them stand in."""
-    view = context.view
-    links = (view.links.get(node.inbound_link) for node in able)
-    known = [link.status for link in links if link is not None and link.status is not None]
-    if context.settings.layout_paused or any(status.is_paused for status in known):
-        return 0
-    if not (keepers.is_in_force(view) and keepers.is_majority_where(view, able.__contains__)):
-        return 0
-    free = (each for each in known if not (each.primary or each.slot_count or each.has_stray_keys))
-    return sum(not (each.why_ineligible or each.is_busy or each.is_leaving) for each in free)
+    # A spare that has just joined may still be writing its files, and is no durable member yet.
+    members = {
+        node: each for node, each in untried.items() if each.members and node.id in each.members[0].ids
+    }
+    preferred = members if linked else {}
+    return reports.best_replica(preferred or untried or candidates, is_forced=not linked)
 
 
 def _is_linked(context: Context, replica: Node) -> bool:
     report = reports.of(context, replica)
-    return report is not None and report.has_link and not context.service.is_unlinked
+    if context.service.is_unlinked or replica.id in context.progress.stalled:
+        return False
+    return report is not None and report.has_link
 
 
 def _can_commit(context: Context, node: Node) -> bool:

@@ -4,7 +4,11 @@ A node's peers judge whether it is alive, from the failure detector:
 
 - *working*: connected, and neither PFAIL nor FAIL (`Node.is_working`).
 - *timed out*: PFAIL or FAIL, and its time for a quick restart is over (`Node.has_timed_out`).
-- *lost*: timed out, with evidence beyond our own timer. Only a lost node is replaced.
+- *lost*: timed out, with evidence beyond our own timer. It is replaced, and then forgotten.
+
+Its primary judges whether it makes progress (see failover/replica_progress.py):
+
+- *stalled*: it does not. It is replaced, but stays in its shard, as a surplus replica if it recovers.
 
 The node itself judges whether it is useful, and reports that in its status:
 
@@ -14,8 +18,7 @@ The node itself judges whether it is useful, and reports that in its status:
 
 from __future__ import annotations
 
-from shoal.cluster.failover import cluster_state, empty_restart
-from shoal.cluster.sentinel import reports
+from shoal.cluster.failover import cluster_state, empty_restart, replica_progress
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -34,12 +37,16 @@ def is_lost(node: Node) -> bool:
     return node.has_timed_out and (node.fail or node.noaddr)
 
 
-def cannot_save_config(context: Context, node: Node) -> bool:
-    """Whether a node has reported that it cannot save nodes.conf. It then confirms no durable write."""
-    return reports.health_of(context, node) is Health.UNSAVED
-
-
 # This node
+
+
+def stalled_nodes(context: Context) -> frozenset[str]:
+    """Return the IDs of the nodes that this primary wants replaced. With a disk fault, it is one."""
+    if not replica_progress.can_serve_replicas(context):
+        return frozenset()
+    if context.health.is_disk_fault:
+        return context.progress.stalled | {context.myself.id}
+    return context.progress.stalled
 
 
 def why_ineligible(context: Context) -> str:

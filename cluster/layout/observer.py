@@ -26,7 +26,6 @@ def observe(context: Context, spec: Spec, known: Statuses) -> Inventory:
         durable_replicas=context.settings.durable_replicas,
         has_record=keepers.is_in_force(view),
         allows_data_loss=context.settings.allows_data_loss,
-        unsaved=frozenset(node.id for node in nodes if health.cannot_save_config(context, node)),
     )
 
 
@@ -48,20 +47,21 @@ def _groups(view: ClusterView, nodes: Sequence[Node], known: Statuses) -> tuple[
             primary = best_primary.get(primary.shard_id, primary)
         followers.setdefault(primary, [])
         if node is not primary:
-            followers[primary].append(_member(view, node, known))
+            followers[primary].append(_member(view, node, primary, known))
     return tuple(
-        Group(node.shard_id, node.slot_bits, _member(view, node, known), tuple(followers[node]))
+        Group(node.shard_id, node.slot_bits, _member(view, node, node, known), tuple(followers[node]))
         for node in nodes
         if node in followers
     )
 
 
-def _member(view: ClusterView, node: Node, known: Statuses) -> Member:
-    """Describe one node for the planner."""
+def _member(view: ClusterView, node: Node, primary: Node, known: Statuses) -> Member:
+    """Describe one node of the primary's group for the planner."""
+    is_stalled = node.id in known.get(primary, NO_STATUS).stalled
     status = known.get(node)
     if status is not None:
         is_needed = status.is_leaving and _quorum_needs_leaving_node(view, node, known)
-        return Member(node.id, status, is_needed_for_quorum=is_needed)
+        return Member(node.id, status, is_needed_for_quorum=is_needed, is_stalled=is_stalled)
     is_lost = health.is_lost(node)
     return Member(
         node.id,
@@ -69,6 +69,7 @@ def _member(view: ClusterView, node: Node, known: Statuses) -> Member:
         is_lost=is_lost,
         is_needed_for_quorum=_quorum_needs_absent_node(view, node, known),
         is_displaced=is_lost and view.is_displaced(node),
+        is_stalled=is_stalled,
     )
 
 

@@ -22,11 +22,9 @@ from shoal.cluster.membership.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.markers import Term, parse_id
-from shoal.cluster.state.spec import Spec, parse_spec
+from shoal.cluster.state.spec import MODULE_ID, Spec, parse_spec
 from shoal.cluster.state.view import ClusterView, Link, Node
 
-MODULE_ID = int.from_bytes(b"ShoalCha")
-"""Notices travel as MODULE messages, which other servers ignore."""
 UNKNOWN_NODE = 2
 """A kind of notice besides REPORT and QUESTION: the sender does not know the receiver (see rejoin.py)."""
 REJOIN_REQUEST = 3

@@ -18,12 +18,10 @@ from shoal.cluster.membership.exchange import QUESTION, retry_ms
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
-from shoal.cluster.state.layout_status import NodeStatus
+from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import keepers
 
-MODULE_ID = int.from_bytes(b"ShoalUpk")
-"""A status travels as a MODULE message, which other servers ignore."""
 SIZE_PRECISION_BITS = 6
 """The significant bits of a reported size, for an error of about 3%. Exact sizes change with each write."""
 
@@ -90,6 +88,7 @@ def own(context: LayoutContext) -> NodeStatus:
         data_bytes=data_bytes,
         evicts_above=evicts_above,
         awaits_replica=bool(empty_restart.awaited_replicas(context)),
+        stalled=" ".join(sorted(health.stalled_nodes(context))),
     )
 
 

@@ -72,7 +72,7 @@ def _own(context: Context) -> Report:
 def announce(context: Context) -> None:
     """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report.
 
-    With a layout, all nodes must know of a replica that confirms no write, so that a spare takes its seat.
+    With a layout, all nodes get it in durable mode, because the planner of Shoal 0.4 depends on that.
     """
     state, view = context.sentinel, context.view
     has_broken_node = _has_broken_node(context)

@@ -17,7 +17,7 @@ from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
-from shoal.cluster.state.shards import own_shard, peer_shard
+from shoal.cluster.state.shards import Shard, own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.voters import keepers
 
@@ -260,6 +260,25 @@ def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
     return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.slot_bits
 
 
+def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
+    """Return the shard's replicas that must keep up with a migration.
+
+    With a layout, a stalled replica counts as failed as soon as the shard has another. Otherwise one broken
+    link could pause the slots of a handoff for ever.
+    """
+    view = context.view
+    replicas = shard.working_replicas
+    primary = shard.primary
+    if view.spec is None or primary is None:
+        return replicas
+    if primary.is_myself:
+        stalled = context.progress.stalled
+    else:
+        link = view.links.get(primary.inbound_link)
+        stalled = frozenset(link.status.stalled.split() if link and link.status else ())
+    return [node for node in replicas if node.id not in stalled] or replicas
+
+
 def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
     """The nodes of both shards that have yet to report the new owner. The records stay until there are none.
 
@@ -270,7 +289,7 @@ def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
     ours, theirs = own_shard(view), peer_shard(view, handoff)
     source, target = (ours, theirs) if handoff.is_export else (theirs, ours)
     moved = handoff.slots & target.slots
-    nodes = [*source.working_replicas, *target.working_replicas]
+    nodes = [*awaited_replicas(context, source), *awaited_replicas(context, target)]
     peer = theirs.primary
     if peer is not None and (handoff.is_export or not (peer.fail or peer.noaddr)):
         nodes.append(peer)

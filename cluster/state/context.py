@@ -29,7 +29,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
-from shoal.cluster.state.health import Health, Resignation, Service
+from shoal.cluster.state.health import Health, ProgressTracker, Resignation, Service
 from shoal.cluster.state.history import History, Kind, Note
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
@@ -203,6 +203,7 @@ class Context:
         self.manual = ManualFailover()
         self.sentinel = SentinelState()
         self.health, self.service = Health.OK, Service(is_new=len(view.nodes) == 1)
+        self.progress = ProgressTracker()
         self.resignation: Resignation | None = None
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import field
 from enum import IntEnum
+from typing import NamedTuple
 
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -29,6 +30,10 @@ class Health(IntEnum):
     def is_broken(self) -> bool:
         return self >= Health.STUCK
 
+    @property
+    def is_disk_fault(self) -> bool:
+        return self in (Health.DISK_ERROR, Health.UNSAVED)
+
 
 @dataclass(slots=True)
 class Service:
@@ -43,6 +48,48 @@ class Service:
     """The greatest offset that our primary has announced since our link to it last came up."""
     is_new: bool = False
     """Whether this node has yet to be ready in its cluster (see readiness.py)."""
+
+
+class ReplicaLink(NamedTuple):
+    """One replica's connection, as its primary sees it at one moment."""
+
+    connection: int
+    """Changes when the replica reconnects."""
+    position: int
+    """Changes with any progress: the acknowledged offset, or the time at which a full sync last advanced."""
+    is_online: bool
+    """Whether the sync is complete."""
+    is_caught_up: bool
+    """Whether the replica has acknowledged the whole replication stream."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What a primary remembers of one replica's progress (see failover/replica_progress.py)."""
+
+    link: ReplicaLink | None = None
+    """Its connection in the last tick."""
+    idle_ms: int = 0
+    """The time since it last made progress. `has_timed_out` says that this has exceeded the limit."""
+    has_timed_out: bool = False
+    lost_connections: int = 0
+    """How many connections have ended since one last stayed online for a node timeout."""
+    unstable_ms: int = 0
+    """The time since the first of those ended."""
+    online_ms: int = 0
+    """How long the connection after the last of those has been online."""
+    is_flapping: bool = False
+
+
+@dataclass(slots=True)
+class ProgressTracker:
+    """The progress of a primary's replicas. Empty on any other node."""
+
+    replicas: dict[str, Progress] = field(default_factory=dict)
+    stalled: frozenset[str] = frozenset()
+    """The IDs of those that no longer count as copies."""
+    observed_ms: int = 0
+    """The time of the last update."""
 
 
 @dataclass(slots=True)

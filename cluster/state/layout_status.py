@@ -6,9 +6,18 @@ from typing import NamedTuple
 
 from shoal.cluster.state.markers import parse_number
 
+MODULE_ID = int.from_bytes(b"ShoalUpk")
+"""A status travels as a MODULE message, which other servers ignore."""
 MAX_TEXT_LENGTH = 300
-_DEFAULTS_FOR_0_3 = "", "0", "0", "", "0"
-"""Stand in for the lines from `keeps` on, which Shoal 0.3 does not send."""
+_OPTIONAL_LINES = {
+    "keeps": "",
+    "data_bytes": "0",
+    "evicts_above": "0",
+    "consent": "",
+    "awaits_replica": "0",
+    "stalled": "",
+}
+"""Stand in for the lines that earlier releases do not send."""
 
 
 class NodeStatus(NamedTuple):
@@ -55,6 +64,8 @@ class NodeStatus(NamedTuple):
     """A digest of the working nodes, while the node agrees to abandon all others (see recovery.py)."""
     awaits_replica: bool = False
     """Whether the node has restarted empty, and waits for a replica that may have the last copy."""
+    stalled: str = ""
+    """On a primary that can serve a sync: the space-separated IDs of its shard's nodes to replace."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -62,8 +73,8 @@ class NodeStatus(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> NodeStatus:
         """Parse a status, ignoring lines that later versions may add. Raises ValueError."""
-        lines = [*payload.decode().split("\n"), *_DEFAULTS_FOR_0_3]
-        text = dict(zip(cls._fields, lines, strict=False))
+        lines = payload.decode().split("\n")
+        text = _OPTIONAL_LINES | dict(zip(cls._fields, lines, strict=False))
         if len(text) < len(cls._fields) or not all(map(str.isprintable, text.values())):
             raise ValueError("invalid status")
         return cls(
@@ -86,4 +97,5 @@ class NodeStatus(NamedTuple):
             evicts_above=parse_number(text["evicts_above"]),
             consent=text["consent"],
             awaits_replica=text["awaits_replica"] == "1",
+            stalled=text["stalled"],
         )

@@ -7,6 +7,9 @@ from typing import NamedTuple
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.markers import Term, parse_id, parse_number, parse_term
 
+MODULE_ID = int.from_bytes(b"ShoalCha")
+"""The spec travels in MODULE messages, which other servers ignore."""
+
 
 class Spec(NamedTuple):
     """A cluster's identity and desired state. Of two specs, the one with the greater rank is in force."""

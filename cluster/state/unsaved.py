@@ -42,7 +42,8 @@ from shoal.cluster.effects import (
     FollowPrimary,
     Send,
 )
-from shoal.cluster.state import sentinel_state
+from shoal.cluster.state import layout_status, sentinel_state, spec, term_state
+from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -65,7 +66,7 @@ def _concerns_a_handover(message: Message) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class SavedIdentity:
-    """This node's id, shard, role, epochs and slots as saved in nodes.conf."""
+    """This node's id, shard, role, epochs, slots, term and spec as saved in nodes.conf."""
 
     sender: str
     shard_id: str
@@ -75,6 +76,8 @@ class SavedIdentity:
     slots: bytes
     replica_of: str | None
     role: NodeFlag
+    promised_term: Term
+    cluster_spec: spec.Spec | None
 
     @classmethod
     def of(cls, view: ClusterView) -> SavedIdentity:
@@ -89,15 +92,32 @@ class SavedIdentity:
             slots=me.shard_primary.bitmap,
             replica_of=me.primary.id if me.primary is not None else None,
             role=me.flags & _ROLES,
+            promised_term=view.promised_term,
+            cluster_spec=view.spec,
         )
 
-    def restrict(self, message: Message) -> Message | None:
+    def restrict(self, message: Message, view: ClusterView) -> Message | None:
         """Remove unsaved state from a message. Return None if the message must not be sent."""
-        if not (isinstance(message, SAFE_WHILE_UNSAVED) or _concerns_a_handover(message)):
+        is_safe = isinstance(message, SAFE_WHILE_UNSAVED) or _concerns_a_handover(message)
+        if not (is_safe or self._lets_a_spare_copy(message, view)):
             return None
         if message.header is None or message.header.flags & NodeFlag.HANDSHAKE:  # a probe stays anonymous
             return message
         return replace(message, header=self.correct(message.header))
+
+    def _lets_a_spare_copy(self, message: Message, view: ClusterView) -> bool:
+        """Whether a new replica needs the message, and all that it commits this node to is on disk.
+
+        The node may have the last copy of its shard, and only in memory.
+        """
+        if not isinstance(message, Module):
+            return False
+        if (view.myself.id, view.myself.shard_id) != (self.sender, self.shard_id):
+            return False
+        if message.module == term_state.MODULE_ID:
+            status = term_state.Status.decode(message.payload)
+            return status.is_leading and status.promised == self.promised_term
+        return message.module in (spec.MODULE_ID, layout_status.MODULE_ID) and view.spec == self.cluster_spec
 
     def correct(self, header: Header) -> Header:
         """Replace unsaved state in a header with the saved state.
@@ -138,7 +158,7 @@ class Unsaved:
         """Return the effect to perform now, if any. Effects from outside the cluster pass unchanged."""
         match effect:
             case Send(link, message):
-                allowed = self._saved.restrict(message) if self._saved is not None else None
+                allowed = self._saved.restrict(message, self._view) if self._saved is not None else None
                 return Send(link, allowed) if allowed is not None else None
             case BecomePrimary():
                 self.waiting.append(effect)

@@ -17,7 +17,7 @@ NO_STATUS = NodeStatus(why_ineligible="does not answer")
 
 
 class Member(NamedTuple):
-    """One node of the cluster. layout/health.py defines when it is lost, eligible or in sync."""
+    """One node of the cluster. layout/health.py defines when it is lost, stalled, eligible or in sync."""
 
     id: str
     status: NodeStatus
@@ -27,6 +27,8 @@ class Member(NamedTuple):
     """For an absent or leaving node: whether the voters or the record's keepers cannot do without it yet."""
     is_displaced: bool = False
     """Whether the node is lost, and a new node has its name or its address."""
+    is_stalled: bool = False
+    """Whether the node is a replica that makes no progress, or a primary with a disk fault."""
 
     @property
     def zone(self) -> str:
@@ -36,7 +38,7 @@ class Member(NamedTuple):
     @property
     def is_active(self) -> bool:
         """Whether the node counts towards the layout. One that is only briefly down still does."""
-        return not (self.is_lost or self.status.is_leaving)
+        return not (self.is_lost or self.is_stalled or self.status.is_leaving)
 
     @property
     def is_eligible(self) -> bool:
@@ -79,19 +81,19 @@ class Group(NamedTuple):
 
     @property
     def active_members(self) -> list[Member]:
-        """The members that are neither lost nor leaving."""
+        """The members that are not lost, stalled or leaving."""
         return [member for member in self.members if member.is_active]
 
     @property
     def replicas(self) -> list[Member]:
-        """The replicas that are not lost, whether or not they are in sync."""
-        return [member for member in self.others if not member.is_lost]
+        """The replicas that are neither lost nor stalled, whether or not they are in sync."""
+        return [member for member in self.others if not (member.is_lost or member.is_stalled)]
 
     @property
     def in_sync(self) -> list[Member]:
         """The replicas that have the primary's data."""
         return [
-            each for each in self.others if each.status.has_copy and each.status.primary == self.primary.id
+            each for each in self.replicas if each.status.has_copy and each.status.primary == self.primary.id
         ]
 
     @property
@@ -115,8 +117,6 @@ class Inventory(NamedTuple):
     """Whether the cluster record is in force, and so can fence a replaced node."""
     allows_data_loss: bool = False
     """The value of `cluster-allow-data-loss`."""
-    unsaved: frozenset[str] = frozenset()
-    """The IDs of the nodes that cannot save nodes.conf, and so confirm no write."""
 
     @property
     def shards(self) -> list[Group]:

@@ -31,13 +31,13 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Ob
 def _under_replicated(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Group]:
     """Yield the groups with data that need another replica, the smallest first.
 
-    A draining shard replaces its lost nodes, but not its leaving ones.
+    So a last copy on a failing disk comes before all others.
+    A draining shard replaces its lost and stalled nodes, but not its leaving ones.
     """
     sizes = {group: len(group.active_members) for group in inventory.groups if group.has_data}
-    sizes |= {shard: 1 + len(shard.replicas) for shard in draining}
+    sizes |= {shard: len(shard.replicas) + (not shard.primary.is_stalled) for shard in draining}
     for group in sorted(sizes, key=lambda group: sizes[group]):
-        confirming_replicas = sum(node.id not in inventory.unsaved for node in group.replicas)
-        if sizes[group] < inventory.shard_size or confirming_replicas < inventory.durable_replicas:
+        if sizes[group] < inventory.shard_size:
             yield group
 
 
@@ -63,8 +63,11 @@ def _needs_new_shard(inventory: Inventory) -> bool:
 def _add_replica(inventory: Inventory, group: Group) -> Step | Obstacle:
     """Plan one more replica for the group: attach a spare, or else release a surplus replica elsewhere."""
     primary = group.primary
-    if not primary.is_eligible:
+    asks_for_replica = bool(primary.status.stalled)
+    if not (primary.is_eligible or asks_for_replica):
         return f"{primary.id} {primary.status.why_ineligible}"
+    if _is_primary_at_fault(inventory, group):
+        return f"no replica of {primary.id} makes progress, so check its client port and masterauth"
     if primary.status.working_replicas > len(group.others):
         return f"{primary.id} has a replica that this node has yet to hear from"
     if spare := _best_candidate(inventory, group, spares(inventory)):
@@ -72,6 +75,12 @@ def _add_replica(inventory: Inventory, group: Group) -> Step | Obstacle:
     if replica := _best_candidate(inventory, group, surplus_replicas(inventory)):
         return Step(Action.RELEASE, replica.id, primary.id)
     return f"the shard of {primary.id} needs another node"
+
+
+def _is_primary_at_fault(inventory: Inventory, group: Group) -> bool:
+    """Whether a replacement has stalled too, with no fault of its own. The group would use up all spares."""
+    unexplained = [node for node in group.others if node.is_stalled and node.is_eligible]
+    return len(unexplained) > inventory.layout.replicas
 
 
 def _best_candidate(inventory: Inventory, group: Group, nodes: Sequence[Member]) -> Member | None:

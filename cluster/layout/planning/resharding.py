@@ -135,7 +135,7 @@ def _why_unready(inventory: Inventory, group: Group) -> Obstacle:
             return f"{replica.id} {replica.status.why_ineligible or 'is not in sync yet'}"
     if not group.slots and len(group.copies) < inventory.layout.replicas:
         return f"the shard of {primary.id} needs another node"
-    needs_lost_node = any(node.is_lost and group.relies_on(node) for node in group.others)
-    if needs_lost_node or len(group.in_sync) < inventory.durable_replicas:
+    needs_absent_node = any(group.relies_on(node) for node in group.others if node not in group.replicas)
+    if needs_absent_node or len(group.in_sync) < inventory.durable_replicas:
         return f"{primary.id} has too few replicas to confirm a migration"
     return ""

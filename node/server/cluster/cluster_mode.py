@@ -65,6 +65,7 @@ from shoal.node.server.cluster.home_slots import check_no_database_stays
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas
 from shoal.node.server.cluster.outage import Outage
+from shoal.node.server.cluster.replica_links import observe_replicas
 from shoal.node.server.cluster.served_slots import ServedSlots
 from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents
@@ -209,6 +210,7 @@ class ClusterMode:
             self._replication.provenance.record_shard(self.machine.data_shard)
         self.report_progress()
         if isinstance(event, Tick):
+            self._report_replicas()
             self._report_health()
             self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
@@ -264,6 +266,10 @@ class ClusterMode:
         if progress != self._progress:
             self._progress = progress
             self._context.effects += self._step(progress)
+
+    def _report_replicas(self) -> None:
+        event = observe_replicas(self.view.myself, self._replication.stream, self._context.gates)
+        self._context.effects += self._step(event)
 
     def _report_health(self) -> None:
         if (health := self._health_check()) != self._health:

@@ -69,7 +69,7 @@ def unsaved(server: ServerParts) -> HealthChanged:
     """
     assert server.cluster is not None
     terms = server.cluster.machine.terms
-    may_confirm = server.replication.markers.may_confirm and not server.gates.lacks_durable_replicas
+    may_confirm = server.replication.markers.may_confirm and not server.gates.cannot_confirm
     if terms is None or (terms.leading is not None and may_confirm):
         return HealthChanged(Health.UNSAVED)
     why = f"durable mode needs nodes.conf, which it cannot save: {server.cluster.save_error}"
@@ -83,8 +83,9 @@ def catching_up(server: ServerParts) -> HealthChanged:
 def without_replicas(server: ServerParts) -> HealthChanged:
     """Rate a durable primary as cut off if no replica is linked, although enough run to replace it."""
     assert server.cluster is not None
-    running = sum(node.is_working for node in server.cluster.view.myself.replicas)
-    is_alone = server.gates.cannot_confirm and not server.replication.stream.attached
+    machine = server.cluster.machine
+    running = sum(node.is_working and not machine.is_broken(node) for node in machine.view.myself.replicas)
+    is_alone = server.gates.cannot_confirm and _is_unlinked(server)
     if is_alone and running > server.cluster.settings.durable_replicas:
         return _cut_off(server, "no replica can link to it")
     return HEALTHY
@@ -97,4 +98,11 @@ def _cut_off(server: ServerParts, why: str) -> HealthChanged:
     should_serve = view.myself.owns_slots and view.state_ok and view.has_heard_from_majority()
     if not should_serve:
         return HEALTHY
-    return HealthChanged(Health.CUT_OFF, why, is_unlinked=not server.replication.stream.attached)
+    return HealthChanged(Health.CUT_OFF, why, is_unlinked=_is_unlinked(server))
+
+
+def _is_unlinked(server: ServerParts) -> bool:
+    """Whether this primary has no replication link, except to stalled replicas."""
+    assert server.cluster is not None
+    stalled = server.cluster.machine.stalled_replicas
+    return all(replica.node_id in stalled for replica in server.replication.stream.attached)

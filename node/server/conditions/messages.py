@@ -178,6 +178,14 @@ def in_doubt(server: ServerParts) -> str:
     return problem[0].lower() + problem[1:]
 
 
+@in_cluster
+def stalled_replicas(server: ServerParts, cluster: ClusterMode) -> str:
+    """Name the replicas that make no progress, although the cluster has not marked them FAIL."""
+    stalled = cluster.machine.stalled_replicas & cluster.view.nodes.keys()
+    names = ", ".join(node_id for node_id in sorted(stalled) if not cluster.view.nodes[node_id].fail)
+    return names and f"replication makes no progress to {names}"
+
+
 def too_few_replicas(server: ServerParts) -> str:
     """Report missing replicas, except on a node that gets no writes, such as a spare or a witness."""
     view = server.cluster.view if server.cluster is not None else None

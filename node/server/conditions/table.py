@@ -10,6 +10,7 @@ from shoal.node.server.conditions import messages
 from shoal.node.server.conditions.condition import Condition, Stops
 
 _FIX_DISK = "Free space in its data directory, or correct the permissions."
+_FIX_REPLICAS = "Restore the network from its replicas to its client port, and check their disks and logs."
 _START_NODES = "Start the missing nodes, or restore the cluster bus."
 
 # fmt: off
@@ -71,13 +72,21 @@ CONDITIONS = (
         "max-clients", Stops.SOME, messages.max_clients,
         "Close connections, or raise maxclients with CONFIG SET, which needs no other node."),
 
+    Condition(
+        "stalled-replica", Stops.BACKGROUND, messages.stalled_replicas, _FIX_REPLICAS,
+        when=lambda g: g.is_primary),
+
     # These leave a primary ready. Its pops wait, and a load balancer would close their connections.
     (IN_DOUBT := Condition(
         "data-in-doubt", Stops.SOME, messages.in_doubt, messages.replicas_remedy,
         when=lambda g: g.durability_problem, health=health.without_replicas)),
+    Condition(
+        "stalled-writes", Stops.SOME, "new writes wait, because the replicas confirm nothing", _FIX_REPLICAS,
+        when=lambda g: g.confirmations_stalled, health=health.without_replicas),
     (TOO_FEW_REPLICAS := Condition(
         "too-few-replicas", Stops.SOME, messages.too_few_replicas, messages.replicas_remedy,
-        when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas))),
+        when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas),
+        health=health.without_replicas)),
 
     Condition(
         "outside-primary", Stops.SOME, messages.outside_primary,

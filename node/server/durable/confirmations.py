@@ -131,6 +131,11 @@ class Confirmations(Tally):
     def _copies(self) -> int:
         return self._context.config.cluster_durable_replicas + 1
 
+    @property
+    def _stalled(self) -> frozenset[str]:
+        assert self._context.cluster is not None
+        return self._context.cluster.stalled_replicas
+
     # --- members -----------------------------------------------------------------------------------
 
     def _excuse_removed_members(self, state: TermState) -> None:
@@ -142,7 +147,8 @@ class Confirmations(Tally):
     def marker_to_record(self, state: TermState) -> Marker | None:
         """The first marker with the current term and members, once it has as many copies as a write needs.
 
-        The record fences every node that lacks it. So other replicas count only in place of failed members.
+        The record fences every node that lacks it. So other replicas count only in place of members that
+        have failed or stalled.
         """
         marker, nodes, at = self._marker, self._view.nodes, self._members_changed_at
         if marker is None or self._view.spec is None or marker.term != state.leading:
@@ -151,8 +157,7 @@ class Confirmations(Tally):
             return None
         holders, in_shard = self._holders(marker, at), nodes_in_shard(self._view, state)
         alive = {node for node in in_shard if node in nodes and not nodes[node].is_failing}
-        if (cluster := self._context.cluster) is not None:  # a broken disk may keep a member from confirming
-            alive = {node for node in alive if node in holders or not cluster.is_broken(nodes[node])}
+        alive -= self._stalled - holders
         for members in marker.members:
             has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
             if not (
@@ -202,12 +207,16 @@ class Confirmations(Tally):
             self._send(marker.term, marker.shard, (current, wanted))
 
     def _wanted_members(self, state: TermState, current: Members) -> Members:
-        """Add replicas that have caught up. A failed member stays until another node has replaced it."""
+        """Add replicas that have caught up. A failed or stalled member stays until it is replaced."""
         nodes = self._view.nodes
         working = self.working_replicas & self._acknowledged.keys() & state.nodes
         ids = {self._view.myself.id, *working, *(current.ids & nodes_in_shard(self._view, state))}
-        if len(working - {state.detached}) >= self._copies - 1:
+        in_sync = working - self._stalled - {state.detached}
+        if len(in_sync) >= self._copies - 1:
             ids.discard(state.detached)
+            spec = self._view.spec
+            if spec is not None and len(in_sync) >= spec.layout.replicas and keepers.is_in_force(self._view):
+                ids -= self._stalled  # a takeover quorum would otherwise need one of them
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
         spare = max(len(ids) - (2 * self._copies - 1), 0)
         return Members(frozenset(ids.difference(failed[:spare])), self._copies)

@@ -148,6 +148,7 @@ class FullSyncSender:
         """Whether writes wait for one of these replicas, in durable mode."""
         online = sum(replica.is_online and replica.term is not None for replica in self._stream.attached)
         is_short = online < self._context.config.cluster_durable_replicas
+        is_short |= self._context.gates.cannot_confirm
         return is_short and any(replica.term is not None for replica in queue)
 
     def _begin_diskless(self, options: SnapshotOptions) -> None:

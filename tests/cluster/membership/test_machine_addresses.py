@@ -94,7 +94,7 @@ def test_a_probe_stays_anonymous_while_nodes_conf_cannot_be_saved() -> None:
     stage.step(ev.LinkConnected(stage.emitted(fx.Connect)[0].link))
     (probe,) = stage.sent(Ping)
     assert probe.header.sender != A
-    assert SavedIdentity.of(stage.view).restrict(probe) == probe
+    assert SavedIdentity.of(stage.view).restrict(probe, stage.view) == probe
 
 
 def test_gossip_finds_a_node_while_connecting_to_its_old_address_hangs() -> None:

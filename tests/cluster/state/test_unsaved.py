@@ -17,6 +17,6 @@ class NewMessage:
 def test_a_message_waits_for_the_save_unless_it_is_declared_safe() -> None:
     stage = Stage(A)
     saved, header = SavedIdentity.of(stage.view), stage.header(A)
-    assert saved.restrict(Fail(header, B)) == Fail(header, B)
-    assert saved.restrict(FailoverAuthAck(header)) is None
-    assert saved.restrict(NewMessage(header)) is None
+    assert saved.restrict(Fail(header, B), stage.view) == Fail(header, B)
+    assert saved.restrict(FailoverAuthAck(header), stage.view) is None
+    assert saved.restrict(NewMessage(header), stage.view) is None

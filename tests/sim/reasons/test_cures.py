@@ -66,6 +66,7 @@ def shutdown_that_waits_for_a_replica():
     cut_replication(cluster, node, replica)
     send(cluster, node, ("SET", KEY, 1), ("SHUTDOWN",))
     obey(cluster, node, (yield cluster, node))
+    cluster.network.heal()
 
 
 @provokes("busy-script")
@@ -292,6 +293,15 @@ def durable_shard_without_its_replica():
     fleet.add()
 
 
+@provokes("stalled-writes", "stalled-replica", advice="network")
+def replication_link_that_stalls():
+    cluster, node, replica = start(1, (), cluster_durable_replicas=1)
+    cut_replication(cluster, node, replica)
+    send(cluster, node, ("SET", KEY, "last"))
+    yield cluster, node
+    cluster.network.heal()
+
+
 @provokes("outside-primary")
 def single_shard_that_follows_another_server():
     cluster = Cluster(0, (0,), cluster_single_shard=True)
@@ -313,6 +323,8 @@ def manual_failover_to_a_replica_that_lags():
     cluster.ask(node, "SET", KEY, "last")
     cluster.ask(replica, "CLUSTER", "FAILOVER")
     yield cluster, node
+    cluster.run_until(lambda: not node.server.gates.pause.failover_until_ms, "it ends")
+    cluster.network.heal()
 
 
 @provokes("handoff", shown_as="stalled-migration", advice="back")

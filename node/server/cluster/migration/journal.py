@@ -7,7 +7,6 @@ from collections.abc import Callable
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
-from shoal.cluster.state.shards import own_shard
 from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.cluster_mode import ClusterMode
@@ -180,5 +179,5 @@ class Journal:
     def _replicas_except(self, is_fine: Callable[[Replica], bool]) -> list[str]:
         """A replica that does not give its node id cannot be recognized, so those are only counted."""
         fine = [replica.node_id for replica in self._stream.attached if is_fine(replica)]
-        missing = [node.id for node in own_shard(self.view).working_replicas if node.id not in fine]
+        missing = [node.id for node in self._cluster.machine.awaited_replicas if node.id not in fine]
         return missing if len(missing) > fine.count("") else []

@@ -1,0 +1,35 @@
+"""Describes a primary's replication links, for `shoal.cluster.failover.replica_progress`."""
+
+from __future__ import annotations
+
+from shoal.cluster.events import ReplicasObserved
+from shoal.cluster.state.health import ReplicaLink
+from shoal.cluster.state.view import Node
+from shoal.node.server.state.gates import Gates
+from shoal.node.server.writes.replica import Replica
+from shoal.node.server.writes.replication_stream import ReplicationStream
+
+
+def observe_replicas(myself: Node, stream: ReplicationStream, gates: Gates) -> ReplicasObserved:
+    links = {_node_id(myself, replica): _describe(replica, stream) for replica in stream.attached}
+    return ReplicasObserved(links, blocks_writes=gates.lacks_durable_replicas or gates.confirmations_stalled)
+
+
+def _node_id(myself: Node, replica: Replica) -> str:
+    """Return the replica's ID in the cluster, if it is a member. Redis sends only its address."""
+    if replica.node_id:
+        return replica.node_id
+    for node in myself.replicas:
+        if node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port):
+            return node.id
+    return ""
+
+
+def _describe(replica: Replica, stream: ReplicationStream) -> ReplicaLink:
+    is_online = replica.is_online and replica.has_acknowledged
+    return ReplicaLink(
+        connection=replica.session.id,
+        position=replica.acked_offset if is_online else replica.last_seen_ms,
+        is_online=is_online,
+        is_caught_up=replica.has_applied(stream.history.offset),
+    )

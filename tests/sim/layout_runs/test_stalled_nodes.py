@@ -1,0 +1,163 @@
+"""A node that answers pings but makes no progress is replaced, and one that is only slow is not."""
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
+from tests.sim.layout_runs.writers import Writers
+from tests.sim.nodes import gray_faults
+from tests.sim.nodes.node import PORT
+
+TIMEOUT_MS = 3000
+
+
+def start(layout="1 1", spare_count=1, *, durable=1, **directives):
+    layout = Layout(*map(int, layout.split()))
+    fleet = Fleet(
+        0,
+        layout.nodes + spare_count,
+        layout,
+        appendonly=True,
+        cluster_node_timeout=TIMEOUT_MS,
+        cluster_durable_replicas=durable,
+        **directives,
+    ).settle()
+    primary = fleet.owner_of(0)
+    return fleet, primary, replica_of(fleet, primary)
+
+
+def accepts_writes(fleet):
+    clients = [fleet.connect(node) for node in fleet.alive]
+    for client in clients:
+        client.send(("DEL", f"{KEY}absent"))
+    fleet.run(200)
+    for client in clients:
+        client.socket.close()
+    return any(client.replies == [0] for client in clients)
+
+
+def close_client_port(fleet, node):
+    cut = fleet.network.cut([node.host], [other.host for other in fleet.nodes if other is not node], PORT)
+    return lambda: fleet.network.heal(cut)
+
+
+FAULTS = {
+    "link": lambda fleet, node, peer: gray_faults.break_link(node, peer),
+    "one-way replication": lambda fleet, node, peer: gray_faults.break_link(node, peer, PORT, one_way=True),
+    "client port": lambda fleet, node, peer: close_client_port(fleet, node),
+    "full disk": lambda fleet, node, peer: gray_faults.fill_disk(node),
+    "crash loop": lambda fleet, node, peer: gray_faults.crash_in_a_loop(node, up_ms=900, down_ms=300),
+}
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+@pytest.mark.parametrize("role", ["primary", "replica"])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_writes_go_on_within_three_node_timeouts(fault, role, durable):
+    fleet, primary, replica = start("3 1", durable=durable)
+    (spare,) = spares(fleet)
+    writers = Writers(fleet)
+    node, peer = (primary, replica) if role == "primary" else (replica, primary)
+    repair = FAULTS[fault](fleet, node, peer)
+    fleet.run(3 * TIMEOUT_MS)
+    assert all(accepts_writes(fleet) for _ in range(20))
+    assert spare.view.myself.shard_id == peer.view.myself.shard_id
+    assert len(fleet.steps()) == 1
+    repair()
+    fleet.settle()
+    writers.check(is_durable=bool(durable))
+
+
+@pytest.mark.parametrize("fault", ["full disk", "crash loop"])
+def test_the_replacement_takes_over_without_the_stalled_replica(fault):
+    fleet, primary, replica = start("3 1", 2)
+    writers = Writers(fleet)
+    repair = FAULTS[fault](fleet, replica, primary)
+    fleet.run(3 * TIMEOUT_MS)
+    primary.kill()
+    fleet.run(3 * TIMEOUT_MS)
+    assert accepts_writes(fleet)
+    repair()
+    fleet.settle()
+    writers.check(is_durable=True)
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+def test_a_last_copy_on_a_full_disk_is_replicated(durable):
+    fleet, primary, replica = start("3 1", 0, durable=durable)
+    gray_faults.fill_disk(primary)
+    fleet.ask(primary, "SET", KEY, "only in memory")
+    replica.kill()
+    fleet.ask_all(primary, [("CLUSTER", "SAVECONFIG")] * 3)
+    fleet.run(2 * TIMEOUT_MS)
+    spare = fleet.add()
+    fleet.run_until(lambda: len(spare.server.keyspace), "the spare has a copy")
+
+
+def test_a_primary_that_no_replica_reaches_does_not_use_up_the_spares():
+    fleet, primary, _ = start(spare_count=3, durable=0)
+    close_client_port(fleet, primary)
+    fleet.ask(primary, "SET", KEY, "value")
+    fleet.run(6 * TIMEOUT_MS)
+    assert len(spares(fleet)) == 2
+    assert "check its client port" in fleet.info(primary)["cluster_layout_obstacle"]
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+@pytest.mark.parametrize("fault", ["link", "one-way replication", "full disk"])
+def test_a_stalled_replica_does_not_block_resharding(fault, durable):
+    fleet, primary, replica = start("1 1", 3, durable=durable)
+    writers = Writers(fleet)
+    repair = FAULTS[fault](fleet, replica, primary)
+    fleet.run(2 * TIMEOUT_MS)
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout", "2 1")
+    fleet.run_until(lambda: fleet.slot_counts() == [8192, 8192], "the slots have moved")
+    repair()
+    fleet.settle()
+    writers.check(is_durable=bool(durable))
+
+
+def test_a_long_sync_is_progress():
+    fleet, primary, replica = start(spare_count=2)
+    fleet.ask_all(primary, [("SET", f"{KEY}{number}", "value") for number in range(100)])
+    fleet.ask(primary, "CONFIG", "SET", "rdb-key-save-delay", 150_000)
+    replica.kill()
+    fleet.run(4 * TIMEOUT_MS)
+    assert not accepts_writes(fleet)
+    fleet.settle()
+    assert len([step for step in fleet.steps() if "becomes a replica" in step]) == 1
+
+
+def test_short_pauses_and_a_pause_of_the_whole_machine_replace_nobody():
+    fleet, primary, replica = start()
+    Writers(fleet)
+    pauses = [([replica], TIMEOUT_MS // 2), ([primary], TIMEOUT_MS // 2)] * 3 + [
+        (fleet.nodes, 5 * TIMEOUT_MS)
+    ]
+    for nodes, pause_ms in pauses:
+        for node in nodes:
+            node.pause()
+        fleet.run(pause_ms)
+        for node in nodes:
+            node.resume()
+        fleet.run(150)
+    fleet.run(2 * TIMEOUT_MS)
+    assert not fleet.steps()
+
+
+def test_retries_do_not_run_while_confirmations_stall():
+    fleet, primary, replica = start(spare_count=0)
+    repair = gray_faults.break_link(primary, replica, PORT)
+    for _ in range(8):
+        client = fleet.connect(primary)
+        client.send(("INCR", KEY))
+        fleet.run(1300)
+        client.socket.close()
+    assert "durable_status:unconfirmed" in fleet.ask(primary, "INFO", "replication")
+    patient = fleet.connect(primary)
+    patient.send(("INCR", KEY))
+    fleet.run(100)
+    repair()
+    fleet.run(500)
+    assert patient.replies == [2]
