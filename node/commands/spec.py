@@ -65,7 +65,7 @@ class RunsOn(Enum):
     ENTRY = auto()
     """The node that the client has reached. It is about the connection, so a transaction cannot hold it."""
     ANY_NODE = auto()
-    """The entry, or in a transaction its primary."""
+    """The proxy node, or in a transaction its primary."""
     ANY_SHARD = auto()
     """One primary of the database. All would answer alike, or it asks the others itself."""
     ONLY_SHARD = auto()

@@ -13,7 +13,7 @@ from shoal.node.resp.parser import Arguments, QueryBufferExceeded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
-from shoal.node.server.clients.handing_back import limit_burst
+from shoal.node.server.clients.nacks import limit_burst
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.monitoring.command_logs import CommandLogs
 from shoal.node.server.scripting.scripts import Scripts
@@ -176,7 +176,7 @@ class ClientInput:
         count, out_bytes = len(share), session.out_bytes
         self.execute_share(session, share)
         session.pending.extendleft(reversed(share))
-        if session.entry_id:
+        if session.proxy_id:
             limit_burst(session, count - len(share), session.out_bytes - out_bytes)
         self._after_share(session)
 

@@ -10,7 +10,7 @@ from collections import deque
 
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
-from shoal.node.server.clients import handing_back
+from shoal.node.server.clients import nacks
 from shoal.node.server.clients.client_limits import ClientLimits
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import SHARE_NS
@@ -120,12 +120,12 @@ class Dispatcher:
     def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
-        if entry is not None and error.text != handing_back.HELD:
+        if entry is not None and error.text != nacks.HELD:
             entry.rejected_calls += 1
         if (interceptor := self._context.gates.interceptor) is not None:
             interceptor.refused(session, entry, argv, error.text)
-        if (handed_back := handing_back.refuse(self._context, session, error)) is not error:
-            return handed_back
+        if (nack := nacks.refuse(self._context, session, error)) is not error:
+            return nack
         reply = _fail_transaction(session, entry or self.entries.get(argv[0].lower()), error)
         self._context.statistics.count_error(reply)
         return reply

@@ -55,7 +55,7 @@ class GateChecks:
         self._eviction, self._tracking, self._blocked = eviction, tracking, blocked
         self._postponed = PostponedCommands(context, blocked)
         self._refusing = context.gates.mask(lambda gate: gate.refusal)
-        self._entry_in_python = context.gates.mask(lambda gate: gate.on_entry and not gate.is_compiled)
+        self._proxy_in_python = context.gates.mask(lambda gate: gate.on_proxy and not gate.is_compiled)
 
     def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int | None:
         """Raise CommandError at the first gate that refuses a command, or return None if one holds it.
@@ -74,15 +74,15 @@ class GateChecks:
                 flags |= session.transaction.flags_of_any & _MAY_WRITE
         return flags if self._passes(session, entry, argv, flags, ahead & self._refusing) else None
 
-    def admits_on_entry(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+    def admits_on_proxy(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
         """`admits` for a plain client."""
         gates, flags = self._gates, entry.flag_bits
-        ahead = gates.of_entry & self._refusing & gates.closed_for(session) & gates.closing(entry, flags)
+        ahead = gates.of_proxy & self._refusing & gates.closed_for(session) & gates.closing(entry, flags)
         return not ahead or self._passes(session, entry, argv, flags, ahead)
 
-    def entry_needs_python(self, session: Session) -> bool:
+    def proxy_needs_python(self, session: Session) -> bool:
         """Whether a gate keeps the compiled loop from forwarding this plain client's commands."""
-        return bool(self._entry_in_python & self._gates.closed_for(session) & self._gates.closed_now())
+        return bool(self._proxy_in_python & self._gates.closed_for(session) & self._gates.closed_now())
 
     def _passes(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, ahead: int) -> bool:
         gates = self._gates

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from shoal.node.commands.spec import Flag
 from shoal.node.scripting.shebang import ScriptFlag
-from shoal.node.server.clients.handing_back import NO_PRIMARY
+from shoal.node.server.clients.nacks import NO_PRIMARY
 from shoal.node.server.clients.own_database import MAY_LEAVE_DATABASE
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.conditions import table as conditions
@@ -59,15 +59,15 @@ REPLICA_NEEDS_PYTHON, SLOT = "replica needs Python", "slot"
 # fmt: off
 GATES = (
     Gate("authentication", lacking(Flag.NO_AUTH), "NOAUTH Authentication required.",
-         client=lambda c: c.must_authenticate, script=None, on_entry=True),
+         client=lambda c: c.must_authenticate, script=None, on_proxy=True),
     Gate("transaction", having(Flag.NO_MULTI), "ERR Command not allowed inside a transaction",
-         client=lambda c: c.transaction, script=None, on_entry=True),
+         client=lambda c: c.transaction, script=None, on_proxy=True),
     Gate("shared change in a transaction", lambda command: command.spec.name in SHARED_CHANGES,
          SHARED_IN_TRANSACTION, when=lambda g: g.shares_state, client=lambda c: c.transaction, script=None),
     Gate("catching up", uses_data, GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None),
     Gate("login while catching up", lambda command: command.spec.name in LOGINS,
-         GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None, on_entry=True),
-    Gate("ACL", ALL, GateChecks.check_acl, on_entry=True,
+         GateChecks.hold_for_records, when=lambda g: g.records_due_ms, script=None, on_proxy=True),
+    Gate("ACL", ALL, GateChecks.check_acl, on_proxy=True,
          client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
     Gate("another database", lambda command: command.spec.name in MAY_LEAVE_DATABASE,
          GateChecks.check_database, client=lambda c: c.is_link, script=InScript(ScriptChecks.check_database)),
@@ -141,7 +141,7 @@ GATES = (
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
 
     Gate("subscriber", all_but(*SUBSCRIPTIONS), GateChecks.check_subscriber,
-         client=lambda c: c.subscriptions is not None, script=None, on_entry=True),
+         client=lambda c: c.subscriptions is not None, script=None, on_proxy=True),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
          when=lambda g: conditions.NOT_IN_SYNC.when(g) and not g.config.replica_serve_stale_data,
@@ -167,7 +167,7 @@ GATES = (
          when=lambda g: g.migrating_keys, script=None),
 
     # No later gate redirects or holds a client's command, which would use up the fault.
-    Gate("fault of a test", ALL, GateChecks.intercept, on_entry=True,
+    Gate("fault of a test", ALL, GateChecks.intercept, on_proxy=True,
          when=lambda g: g.interceptor, script=InScript(ScriptChecks.show_to_interceptor)),
 
     # Without enough replicas, writes are refused. A script that gets here all the same can only read.
@@ -194,7 +194,7 @@ GATES = (
                          only_if=lambda run: run.read_only, rank=5)),
 
     # States that only Python implements
-    Gate("monitor", ALL, None, script=None, on_entry=True,
+    Gate("monitor", ALL, None, script=None, on_proxy=True,
          when=lambda g: g.has_monitors),
     Gate("server needs Python", ALL, None, script=None,
          when=lambda g: g.measures_every_reply or g.is_script_suspended),

@@ -19,13 +19,13 @@ from shoal.node.server.apply_config import (
     register_monitoring_hooks,
 )
 from shoal.node.server.client_input import ClientInput
-from shoal.node.server.clients import handing_back
+from shoal.node.server.clients import nacks
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.client_eviction import ClientEviction
 from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.clients.failed_proxies import FailedProxies
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
-from shoal.node.server.clients.silent_entries import SilentEntries
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
@@ -160,7 +160,7 @@ class Server:
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
         self.postponed = PostponedCommands(context, self.blocked)
-        self.silent_entries = SilentEntries(context)
+        self.failed_proxies = FailedProxies(context)
 
     def _create_write_path(self, context: ServerContext) -> None:
         self.rdb = RdbState(context)
@@ -245,7 +245,7 @@ class Server:
         self.replication.markers.load(auxiliary)
         self.pop_log.load(auxiliary)
         self.replication.provenance.load(auxiliary)
-        handing_back.end_links(self.context)
+        nacks.end_links(self.context)
         if self.cluster is not None and self.slot_migrations is not None:
             self.cluster.dataset_copied(is_related=initial_replid == history.initial_replid)
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
@@ -406,7 +406,7 @@ class Server:
     def follow_cluster(self) -> None:
         """Update the parts that depend on the cluster's topology."""
         self.shared_state.follow_cluster()
-        self.silent_entries.follow_cluster()
+        self.failed_proxies.follow_cluster()
         for port in self.plain_ports:
             port.forwarding.follow_cluster()
 

@@ -25,7 +25,7 @@ from shoal.node.server.acl.permissions import (
 )
 from shoal.node.server.acl.selectors import Access
 from shoal.node.server.acl.users import default_user
-from shoal.node.server.clients.handing_back import return_backlog
+from shoal.node.server.clients.nacks import nack_backlog
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.config.config import ChangeError
 from shoal.node.server.config.directive_types import ULONG_MAX
@@ -249,7 +249,7 @@ class ServerSession(Session):
         self.server.blocked.block(self, Blocked(BlockReason.SCRIPT))
 
     def end_suspension(self, reply: Reply) -> None:
-        return_backlog(self)
+        nack_backlog(self)
         self.server.run_pending(self)
 
 

@@ -31,8 +31,10 @@ KEEPALIVE_SECONDS = 15
 
 class PlainLinks:
     def __init__(self, reactor: Reactor, certificates: Certificates, system: System = SYSTEM) -> None:
-        self._reactor, self._server = reactor, reactor.server
-        self._certificates, self._system = certificates, system
+        self._reactor = reactor
+        self._server = reactor.server
+        self._certificates = certificates
+        self._system = system
         self._attempts: dict[int, trio.CancelScope] = {}
         self._unreachable_ids: set[str] = set()
 
@@ -66,9 +68,12 @@ class PlainLinks:
         self._reactor.close_session(session)
 
     async def _connect(self, effect: OpenPlainLink, scope: trio.CancelScope) -> None:
-        session, tls = effect.session, self._certificates.for_slot_migration
-        timeout_ms, source_ip = reply_timeout_ms(self._server.context), self._server.config.bind_source_addr
-        sock, problem = None, "connecting took too long"
+        session = effect.session
+        tls = self._certificates.for_slot_migration
+        timeout_ms = reply_timeout_ms(self._server.context)
+        source_ip = self._server.config.bind_source_addr
+        sock = None
+        problem = "connecting took too long"
         with scope, self._system.move_on_after(timeout_ms / 1000):
             try:
                 self._check_room()
@@ -83,7 +88,8 @@ class PlainLinks:
         self._system.update_clocks(self._server.keyspace)
         if sock is not None and self._is_cut(session):
             sock.close()
-            sock, problem = None, _PARTITIONED
+            sock = None
+            problem = _PARTITIONED
         if sock is None:
             session.link.close(problem)
         else:
@@ -96,14 +102,16 @@ class PlainLinks:
         self._reactor.finish_turn()
 
     def _check_room(self) -> None:
-        """More links would take the descriptors that the node needs for its files."""
+        """Raise OSError above `maxclients` links, so that the node keeps descriptors for its files."""
         links = len(self._reactor.connections) - len(self._server.sessions) + len(self._attempts)
         if links > self._server.config.maxclients:
             raise OSError("the entry has as many links as its maxclients allows")
 
 
 def _reset_on_close(sock: socket.socket, *, is_wanted: bool) -> None:
-    """An orderly close acknowledges a pop. So a link is reset unless its client has closed in order.
+    """Choose whether closing the socket sends a TCP reset.
+
+    An orderly close acknowledges a pop. So a link is reset unless its client has closed in order.
 
     The kernel does that even if this process is killed.
     """

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError, Reply
-from shoal.node.server.clients.handing_back import HELD, may_hold, refuse
+from shoal.node.server.clients.nacks import HELD, may_hold, refuse
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.context import ServerContext
@@ -94,7 +94,7 @@ class BlockedClients:
         self.end_wait_soon(session, refuse(self._context, session, error))
 
     def keep_link_free(self, session: Session, name: str) -> None:
-        """Call this when a gate has held a command. Raises CommandError if it must wait on its entry."""
+        """Call this when a gate has held a command. Raises CommandError if it must wait on its proxy."""
         if not may_hold(self._context, session, name):
             self.forget(session)
             raise CommandError(HELD)

@@ -20,4 +20,4 @@ def covered_slots(context: ServerContext, bitmap: bytes) -> int:
     slot = next(slots_of(wanted))
     if (owner := view.slot_owner[slot]) is None or owner.is_myself:
         raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
-    raise CommandError(f"MOVED {slot} {owner.id}")  # an entry needs no address
+    raise CommandError(f"MOVED {slot} {owner.id}")  # a proxy needs no address

@@ -194,7 +194,7 @@ class TrackedKeys:
         if receiver.closing:
             return
         if (receiver.transaction is not None or receiver.in_exec) and receiver.is_link:
-            tracker.pending.append(invalidation.keys)  # its entry reads a transaction's replies as one
+            tracker.pending.append(invalidation.keys)  # its proxy reads a transaction's replies as one
         elif receiver.resp == 3:
             receiver.send_bytes(invalidation.push())
         elif tracker.redirect and receiver.subscriptions is not None:

@@ -9,7 +9,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.handing_back import refuse
+from shoal.node.server.clients.nacks import refuse
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_entry import CommandEntry

@@ -51,7 +51,7 @@ class Slowlog:
 
 
 def _as_typed(argv: Arguments) -> Arguments:
-    """The command of a plain client, given what its entry has made of it."""
+    """The command of a plain client, given what its proxy has made of it."""
     if argv[0] in (b"PLAIN-SCAN", b"PLAIN-XREAD"):
         return [argv[0].removeprefix(b"PLAIN-"), *argv[1:]]
     return argv[2:] if argv[0] in (b"PLAIN-KEYS", b"PLAIN-FLUSH") and len(argv) > 2 else argv

@@ -7,14 +7,14 @@ from shoal.node.server.native.dispatch cimport NativeDispatcher
 from shoal.node.server.native.requests cimport Request, Share
 from shoal.node.server.native.splitting cimport Splitter
 
-cdef enum Way:
+cdef enum Strategy:
     UNKNOWN
     BY_PYTHON
     SIMPLE
     SPLIT  # if its keys are in several slots
     POP  # which `at-least-once-pops` may have to remember
-    WAITING_POP
-    WAITING
+    BLOCKING_POP
+    BLOCKING
     STREAM_READ  # which waits if it has BLOCK
     BY_BODY  # a script
     BY_DIGEST
@@ -28,7 +28,7 @@ cdef class Forwarder:
     cdef Splitter _splitter
     cdef object _acl, _is_simple, _config, _routes, _scripts
     cdef list _owners
-    cdef bytearray _ways  # by `Command.index`
+    cdef bytearray _strategies  # by `Command.index`
     cdef Buffer _arguments
 
     # The command that was read last
@@ -39,10 +39,12 @@ cdef class Forwarder:
     cdef int receive(self, link, Slice data) except -1
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1
     cdef bint _forward_transaction(self, pipelines.ClientPipeline client, Share* share, Share ahead) except -1
-    cdef bint _send_wait(self, pipelines.ClientPipeline client, int slot, Share* share, Share end) except -1
-    cdef Way _read(self, Share* share) except UNKNOWN
-    cdef Way _way_of(self, Command command) except UNKNOWN
+    cdef bint _send_blocking(
+        self, pipelines.ClientPipeline client, int slot, Share* share, Share end
+    ) except -1
+    cdef Strategy _read(self, Share* share) except UNKNOWN
+    cdef Strategy _strategy_for(self, Command command) except UNKNOWN
     cdef int _slot(self, pipelines.ClientPipeline client) except -2
     cdef int _slot_by_declaration(self, pipelines.ClientPipeline client) except -2
     cdef object _link(self, pipelines.ClientPipeline client, int slot)
-    cdef bint _has_script(self, link, Way way) except -1
+    cdef bint _has_script(self, link, Strategy strategy) except -1

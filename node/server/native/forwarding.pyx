@@ -1,7 +1,7 @@
 """The compiled counterpart of `plain/plain_port.py`, for the commands that applications send all the time.
 
 Like the compiled dispatcher, it can only allow a command. Python takes one that is refused, needs a new link
-or has to wait, and every request that comes back.
+or has to wait, and every request that is NACKed.
 """
 
 cimport cython
@@ -28,11 +28,12 @@ cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
 cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERAL_SLOTS
 cdef Py_ssize_t BYTES_PER_ARGUMENT = transaction.BYTES_PER_ARGUMENT
 cdef bytes OK = b"+OK\r\n", QUEUED = b"+QUEUED\r\n"
-cdef dict WAYS = {
+cdef dict STRATEGIES = {
     "EVAL": BY_BODY, "EVAL_RO": BY_BODY, "EVALSHA": BY_DIGEST, "EVALSHA_RO": BY_DIGEST,
     "FCALL": SIMPLE, "FCALL_RO": SIMPLE, "MULTI": BEGIN, "EXEC": END, "PUBLISH": SIMPLE,
-    "BLPOP": WAITING_POP, "BRPOP": WAITING_POP, "BLMPOP": WAITING_POP,
-    "BLMOVE": WAITING, "BRPOPLPUSH": WAITING, "BZPOPMIN": WAITING, "BZPOPMAX": WAITING, "BZMPOP": WAITING,
+    "BLPOP": BLOCKING_POP, "BRPOP": BLOCKING_POP, "BLMPOP": BLOCKING_POP,
+    "BLMOVE": BLOCKING, "BRPOPLPUSH": BLOCKING,
+    "BZPOPMIN": BLOCKING, "BZPOPMAX": BLOCKING, "BZMPOP": BLOCKING,
     "XREAD": STREAM_READ, "XREADGROUP": STREAM_READ,
 }
 
@@ -43,10 +44,15 @@ cdef enum:
 @cython.final
 cdef class Forwarder:
     def __cinit__(self, NativeDispatcher dispatcher not None, acl, forwarding, is_simple):
-        self._dispatcher, self._acl, self._is_simple = dispatcher, acl, is_simple
-        self._config, self._scripts = forwarding.context.config, forwarding.scripts
-        self._routes, self._owners = forwarding.routes, forwarding.routes.owners
-        self._ways, self._splitter = bytearray(), Splitter(self._owners)
+        self._dispatcher = dispatcher
+        self._acl = acl
+        self._is_simple = is_simple
+        self._config = forwarding.context.config
+        self._scripts = forwarding.scripts
+        self._routes = forwarding.routes
+        self._owners = forwarding.routes.owners
+        self._strategies = bytearray()
+        self._splitter = Splitter(self._owners)
 
     def __dealloc__(self):
         release(&self._arguments)
@@ -70,16 +76,21 @@ cdef class Forwarder:
 
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1:
         cdef Share ahead = share[0]
-        cdef Way way = self._read(&ahead)
-        if way == BY_PYTHON or way == END or (way in (POP, WAITING_POP) and self._config.at_least_once_pops):
+        cdef Strategy strategy = self._read(&ahead)
+        if strategy == BY_PYTHON or strategy == END:
+            return False
+        if strategy in (POP, BLOCKING_POP) and self._config.at_least_once_pops:
             return False
         cdef int slot = self._slot(client)
-        if way == BEGIN:
+        if strategy == BEGIN:
             return slot != REFUSED and self._forward_transaction(client, share, ahead)
-        if way in (WAITING, WAITING_POP) or (way == STREAM_READ and _may_have_block(&self._request)):
-            return self._command.is_write and self._send_wait(client, slot, share, ahead)  # XREAD may have $
+        if strategy == STREAM_READ and _may_have_block(&self._request):
+            strategy = BLOCKING
+        if strategy in (BLOCKING, BLOCKING_POP):
+            # The only such read is XREAD, whose `$` needs `pin_stream_ids`.
+            return self._command.is_write and self._send_blocking(client, slot, share, ahead)
         if slot == SEVERAL_SLOTS:
-            if way != SPLIT or client.only_slot >= 0 or not self._splitter.send(client, &self._request):
+            if strategy != SPLIT or client.only_slot >= 0 or not self._splitter.send(client, &self._request):
                 return False
             share[0] = ahead
             return True
@@ -88,7 +99,7 @@ cdef class Forwarder:
             slot = only_slot = self._routes.nearest_slot
         if only_slot != client.only_slot and client.requests:
             return False
-        if (link := self._link(client, slot)) is None or not self._has_script(link, way):
+        if (link := self._link(client, slot)) is None or not self._has_script(link, strategy):
             return False
         _send(client, link, slot, self._command.is_write, share, &ahead)
         client.only_slot = only_slot
@@ -97,21 +108,22 @@ cdef class Forwarder:
     cdef bint _forward_transaction(
         self, pipelines.ClientPipeline client, Share* share, Share ahead
     ) except -1:
-        """MULTI has been read. If all the rest has arrived, nothing has to be queued."""
+        """Forward the transaction whose MULTI has just been read, if all of it has arrived."""
         cdef int slot, common = REFUSED
         cdef Py_ssize_t queued_bytes = 0
         cdef bint may_write = False
-        cdef Way way
+        cdef Strategy strategy
         link = None
         if client.watch is not None or client.only_slot >= 0:
             return False
-        while (way := self._read(&ahead)) != END:
-            if way == BY_PYTHON or way == BEGIN:
+        while (strategy := self._read(&ahead)) != END:
+            if strategy == BY_PYTHON or strategy == BEGIN:
                 return False
             slot = self._slot(client)
             if link is None:
-                common, link = slot, self._link(client, slot)
-            if slot != common or link is None or not self._has_script(link, way):
+                common = slot
+                link = self._link(client, slot)
+            if slot != common or link is None or not self._has_script(link, strategy):
                 return False
             may_write |= self._command.is_write
             queued_bytes += self._request.encoded.size + BYTES_PER_ARGUMENT * self._request.argc
@@ -122,17 +134,19 @@ cdef class Forwarder:
         _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
         return True
 
-    cdef bint _send_wait(self, pipelines.ClientPipeline client, int slot, Share* share, Share end) except -1:
-        """A blocking command runs alone, on the client's own link."""
-        if client.requests or client.waiting_links is None or not 0 <= slot < ANY_SLOT:
+    cdef bint _send_blocking(
+        self, pipelines.ClientPipeline client, int slot, Share* share, Share end
+    ) except -1:
+        """Send a blocking command. It runs alone, on the client's dedicated link."""
+        if client.requests or client.blocking_links is None or not 0 <= slot < ANY_SLOT:
             return False
-        if (link := client.waiting_links.get(self._owners[slot])) is None:
+        if (link := client.blocking_links.get(self._owners[slot])) is None:
             return False
         _send(client, link, slot, True, share, &end).sent_ms = self._dispatcher._keyspace.steady_ms
         client.only_slot = ANY_SLOT
         return True
 
-    cdef Way _read(self, Share* share) except UNKNOWN:
+    cdef Strategy _read(self, Share* share) except UNKNOWN:
         """Go past the next command, and make it `_request`."""
         cdef Py_ssize_t argc = _argument_count(share)
         if not argc:
@@ -141,20 +155,20 @@ cdef class Forwarder:
         if not (read(share, &self._request, argv, argc) and self._dispatcher.identify(&self._request)):
             return BY_PYTHON
         command = self._command = <Command>self._request.command
-        if command.index >= len(self._ways):
-            self._ways += bytes(command.index + 1 - len(self._ways))
-        if not self._ways[command.index]:
-            self._ways[command.index] = <int>self._way_of(command)
-        cdef int way = self._ways[command.index]
-        return <Way>way if command.min_args <= argc <= command.max_args else BY_PYTHON
+        if command.index >= len(self._strategies):
+            self._strategies += bytes(command.index + 1 - len(self._strategies))
+        if not self._strategies[command.index]:
+            self._strategies[command.index] = <int>self._strategy_for(command)
+        cdef int strategy = self._strategies[command.index]
+        return <Strategy>strategy if command.min_args <= argc <= command.max_args else BY_PYTHON
 
-    cdef Way _way_of(self, Command command) except UNKNOWN:
-        from shoal.node.server.plain.splitting import may_split  # only an entry loads it
+    cdef Strategy _strategy_for(self, Command command) except UNKNOWN:
+        from shoal.node.server.plain.splitting import may_split  # only a proxy loads it
         name = command.entry.spec.name
         if command.kind not in (HANDLER, SCRIPT, MULTI, EXEC):
             return BY_PYTHON
-        if name in WAYS:
-            return WAYS[name]
+        if name in STRATEGIES:
+            return STRATEGIES[name]
         if not self._is_simple(command.entry):
             return BY_PYTHON
         if name in POPS:
@@ -163,7 +177,7 @@ cdef class Forwarder:
         return SPLIT if is_built_in and may_split(command.entry) and not command.is_irregular else SIMPLE
 
     cdef int _slot(self, pipelines.ClientPipeline client) except -2:
-        """Also checks the ACL rules. In a whole database, only those need the keys."""
+        """Return the slot of the command, or REFUSED if its arguments or the ACL rules need Python."""
         cdef bint is_restricted = load(client.session, RESTRICTED)
         if client.home_slot >= 0 and not is_restricted:
             return client.home_slot
@@ -194,7 +208,8 @@ cdef class Forwarder:
         return slot
 
     cdef int _slot_by_declaration(self, pipelines.ClientPipeline client) except -2:
-        entry, argv = self._command.entry, arguments_of(self._request.argv, self._request.argc)
+        entry = self._command.entry
+        argv = arguments_of(self._request.argv, self._request.argc)
         if load(client.session, RESTRICTED):
             if self._acl.denial(load(client.session, USER), entry.spec, argv) is not None:
                 return REFUSED
@@ -203,16 +218,16 @@ cdef class Forwarder:
     cdef object _link(self, pipelines.ClientPipeline client, int slot):
         return client.links.get(self._owners[slot]) if 0 <= slot < ANY_SLOT else None
 
-    cdef bint _has_script(self, link, Way way) except -1:
-        """Whether `KnownScripts` has nothing to do but to note the use."""
-        if way != BY_BODY and way != BY_DIGEST:
+    cdef bint _has_script(self, link, Strategy strategy) except -1:
+        """Whether `ScriptRegistry` has nothing to do but to note the use."""
+        if strategy != BY_BODY and strategy != BY_DIGEST:
             return True
         digest = to_bytes(self._request.argv[1])
-        if way == BY_BODY:
+        if strategy == BY_BODY:
             digest = (<dict?>self._scripts.digests).get(digest)
         if digest in (from_eval := self._scripts.from_eval):
             from_eval.move_to_end(digest)
-        return digest is not None if way == BY_BODY else digest in link.scripts
+        return digest is not None if strategy == BY_BODY else digest in link.scripts
 
 
 cdef bint _may_have_block(const Request* request) noexcept:
@@ -224,7 +239,7 @@ cdef bint _may_have_block(const Request* request) noexcept:
 
 
 cdef Py_ssize_t _argument_count(const Share* share) except -1:
-    """That of the next command, or 0 if it cannot be complete."""
+    """Return the number of arguments of the next command, or 0 if it cannot be complete."""
     cdef Slice rest = unread(share)
     cdef Py_ssize_t count = 0
     if share.count == share.max_count:
@@ -247,7 +262,9 @@ cdef pipelines.Request _send(
     else:
         parsed = <object>share.parsed
         sent.data = encode_commands([parsed[index] for index in range(share.count, end.count)])
-    sent.slot, sent.may_write, sent.count = slot, may_write, end.count - share.count
+    sent.slot = slot
+    sent.may_write = may_write
+    sent.count = end.count - share.count
     pipelines.ClientPipeline.add(client, sent)
     pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
     share[0] = end[0]
@@ -255,12 +272,12 @@ cdef pipelines.Request _send(
 
 
 def _finish_transaction(pipelines.Request request not None):
-    """After an error, the replies are those of a transaction that the entry has queued."""
+    """Return the replies of a transaction. An error moves to EXEC, as if the proxy had queued it."""
     cdef bytes replies = request.reply
     cdef Py_ssize_t at = 0, end = len(OK) + (request.count - 2) * len(QUEUED)
     while at < end < len(replies) and replies[at] == c'+':
         at += len(QUEUED) if at else len(OK)
     if at == end and replies[at] != c'-':
         return replies
-    from shoal.node.server.plain.transactions import outcome_of  # only an entry loads it
+    from shoal.node.server.plain.transactions import outcome_of  # only a proxy loads it
     return OK + QUEUED * (request.count - 2) + outcome_of(replies)

@@ -5,7 +5,7 @@ cimport cython
 from shoal.node.server.native cimport output
 
 cdef unsigned char _LF, _MINUS, _ZERO, _NINE
-cdef unsigned char _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK
+cdef unsigned char _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _NACK
 cdef long long _MAX_LENGTH
 cdef Py_ssize_t MAX_REQUESTS, MAX_REQUEST_BYTES, MAX_REPLY_BYTES
 
@@ -13,7 +13,7 @@ cdef Py_ssize_t MAX_REQUESTS, MAX_REQUEST_BYTES, MAX_REPLY_BYTES
 @cython.final
 cdef class Framer:
     cdef long long missing, _number, _bulk_left
-    cdef bint is_handed_back
+    cdef bint is_nack
     cdef unsigned char _kind
 
     @cython.locals(size=Py_ssize_t, step=Py_ssize_t, byte=cython.uchar)
@@ -45,13 +45,13 @@ cdef class ClientPipeline:
     cdef public Py_ssize_t request_bytes, in_flight, window
     cdef public bint is_paused
     cdef public set written
-    cdef public dict links, waiting_links
+    cdef public dict links, blocking_links
     cdef public int home_slot, only_slot
 
     cpdef bint is_full(self) except -1
     cpdef add(self, Request request)
 
-    @cython.locals(request=Request, has_called=bint)
+    @cython.locals(request=Request, ran_python=bint)
     cpdef bint pass_replies(self) except -1
 
 
@@ -61,14 +61,14 @@ cdef class LinkPipeline:
     cdef object _append, _take_first
     cdef list _outgoing, _pieces
     cdef Framer _framer
-    cdef bint _is_asked
+    cdef bint _is_reply
 
     cpdef send(self, Request request)
 
     cpdef write(self, bytes data)
 
     @cython.locals(
-        framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, has_called=bint, request=Request
+        framer=Framer, pieces=list, at=Py_ssize_t, end=Py_ssize_t, ran_python=bint, request=Request
     )
     cpdef bint receive(self, bytes data) except -1
 

@@ -37,17 +37,23 @@ cdef class Splitter:
             if keys[index].count:
                 if (link := client.links.get(self._owners[keys[index].slot])) is None:
                     return False
-                keys[index].next_part, first_parts[link] = first_parts.get(link, 0), index
+                keys[index].next_part = first_parts.get(link, 0)
+                first_parts[link] = index
         cdef int* order = <int*>merge.order.data
         cdef pipelines.Request sent
         for link, index in first_parts.items():
             sent = pipelines.Request.__new__(pipelines.Request)
-            sent.slot, sent.may_write, self._commands.size = keys[index].slot, command.is_write, 0
+            sent.slot = keys[index].slot
+            sent.may_write = command.is_write
+            self._commands.size = 0
             while index or not sent.count:
                 self._write_part(request, keys, index, order)
-                order, index, sent.count = order + keys[index].count, keys[index].next_part, sent.count + 1
+                order += keys[index].count
+                index = keys[index].next_part
+                sent.count += 1
             sent.data = to_bytes(contents(&self._commands))
-            sent.finish, sent.key_position = merge, command.first_key
+            sent.finish = merge
+            sent.key_position = command.first_key
             merge.missing += sent.count
             pipelines.ClientPipeline.add(client, sent)
             pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
@@ -62,12 +68,14 @@ cdef class Splitter:
         cdef int index, first, slot
         for index in range(count):
             slot = slot_of(request.argv[command.first_key + index * command.key_step])
-            first, keys[index] = self._first_keys[slot], Key(slot, 0, 0, 0, 0)
+            first = self._first_keys[slot]
+            keys[index] = Key(slot, 0, 0, 0, 0)
             if first < index and keys[first].slot == slot:
                 keys[keys[first].last].next = index
             else:
                 first = self._first_keys[slot] = index
-            keys[first].count, keys[first].last = keys[first].count + 1, index
+            keys[first].count += 1
+            keys[first].last = index
         return keys
 
     cdef int _write_part(self, const Request* request, const Key* keys, int index, int* order) except -1:
@@ -79,7 +87,8 @@ cdef class Splitter:
         for number in range(count):
             for position in range(step):
                 write_bulk(&self._commands, request.argv[command.first_key + index * step + position])
-            order[number], index = index, keys[index].next
+            order[number] = index
+            index = keys[index].next
         for position in range(request.argc - command.after_keys, request.argc):
             write_bulk(&self._commands, request.argv[position])
 
@@ -94,7 +103,8 @@ cdef class Merge:
     cdef list _replies
 
     def __cinit__(self, Py_ssize_t key_count):
-        self.key_count, self._replies = key_count, []
+        self.key_count = key_count
+        self._replies = []
         reserve(&self.order, key_count * sizeof(int))
 
     def __dealloc__(self):
@@ -111,7 +121,7 @@ cdef class Merge:
         merged = self._in_order_of_keys(replies) if replies[0] == c'*' else _total_or_first(replies)
         if merged is not None:
             return merged
-        from shoal.node.server.plain import merges  # only an entry loads it
+        from shoal.node.server.plain import merges  # only a proxy loads it
         return merges.unless_failed(merges.first, is_write=request.may_write)(pipelines.split_values(replies))
 
     cdef bytes _in_order_of_keys(self, bytes replies):
@@ -130,7 +140,8 @@ cdef class Merge:
             if (end := framer.find_end(replies, at)) < 0:
                 return None
             elements[(<int*>self.order.data)[index]] = Slice(data + at, end - at)
-            at, left = end, left - 1
+            at = end
+            left -= 1
         write_array(&self._result, self.key_count)
         reserve(&self._result, len(replies))
         for index in range(self.key_count):

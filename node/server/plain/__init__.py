@@ -1,9 +1,11 @@
-"""The plain port: lets a client that knows nothing of clusters use all shards.
+"""The plain port: a proxy that lets a client without cluster support use all shards.
 
-The node that such a client reaches is its *entry*. It runs only the commands about the connection. All others
-go over a *link* to the usual port of a primary, even if that is the entry itself. So a forwarded command
-passes the same gates as any other, and no key is ever touched from here.
+The node that such a client connects to is its *proxy*. The proxy runs only the commands about the connection.
+All others go over a *link* to the client port of a primary, even if that is the proxy itself. So a forwarded
+command passes the same checks as any other, and this package never touches a key.
 
-Start with `plain_port.py`, which decides what becomes of a command. `client.py` has the rules of order and of
-sending again. `clients/handing_back.py` is the other end of a link.
+Database 0 is spread over all shards. Any other is *whole*: it lives on the owner of its *home slot*.
+
+Start with `plain_port.py`, which dispatches a command. `client.py` has the rules for ordering and retries.
+`clients/nacks.py` is the primary's end of a link.
 """

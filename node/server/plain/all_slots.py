@@ -1,10 +1,10 @@
 """Runs KEYS, DBSIZE, RANDOMKEY, FLUSHDB or FLUSHALL exactly once for each slot.
 
-How it arises: slots move between the moments at which the shards run it, or the entry's view is outdated.
+How it arises: slots move between the moments at which the shards run it, or the proxy's view is outdated.
 Why it matters: one request for each shard would miss a slot, or count or flush it twice.
 The rule: each slot is in one request. A reply says which of its slots it covers, and the others are in the
 next round. `commands/cluster_mode/plain_slots.py` is the primary's side.
-Why it ends: a request that would cover no slot is handed back, so each reply covers one or is an error.
+Why it ends: a request that would cover no slot is NACKed, so each reply covers one or is an error.
 """
 
 from __future__ import annotations
@@ -20,14 +20,17 @@ from shoal.node.server.plain.routes import Routes, first_slot
 
 
 def operation_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is_write: bool) -> Operation:
-    name, missing = b"PLAIN-FLUSH" if is_write else b"PLAIN-KEYS", ALL_SLOTS
+    """Make an operation that asks the shards in rounds, until their replies have covered every slot."""
+    name = b"PLAIN-FLUSH" if is_write else b"PLAIN-KEYS"
+    missing = ALL_SLOTS
     results: list[bytes] = []
 
     def next_round(replies: list[bytes]) -> list[Request]:
         nonlocal missing
         for reply in replies:
             if merges.is_error(reply):
-                missing, result = 0, reply
+                missing = 0
+                result = reply
             else:
                 covered, result = merges.elements(reply)
                 missing = without(missing, bitmap_to_bits(merges.text(covered)))

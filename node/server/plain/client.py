@@ -1,21 +1,20 @@
-"""Sends a plain client's requests, keeps their order, and decides which may be sent again.
+"""Sends a plain client's requests, keeps their order, and decides which may be retried.
 
-How it arises: a request comes back from a node that cannot run it, or its link breaks.
+How it arises: a node refuses a request that it cannot run now (a NACK), or the request's link breaks.
 Why it matters: a write must not run twice, a reply must not lie, and a slot's commands must run in order.
 The rules:
 
 1. While the routes stay the same, a slot's requests take one link, which keeps their order.
-2. When a route changes or a request comes back, the client *pauses*: it starts no command until all its
-   requests are answered. So does a command that blocks or has no keys.
-3. Once none is in flight, those that came back are sent again, in order. The link has skipped all that were
-   behind them, so none was overtaken. One that follows a redirect goes alone. They wait while the
-   client has many unread replies.
-4. If a link breaks, its reads come back. A write may have run or not, so its client is disconnected.
-5. A request is sent again with its user's present permissions, and only if `hang_up.py` allows it.
+2. When a route changes or a request is refused, the client *pauses*: it starts no command until all its
+   requests are answered. It also pauses for a command that blocks or has no keys.
+3. Once none is in flight, the refused requests are retried in order. The primary has skipped all that were
+   behind them, so none was overtaken. One that follows a redirect goes alone. Retries wait while the client
+   has many unread replies.
+4. If a link breaks, its reads are retried. A write may have run or not, so its client is disconnected.
+5. A request is retried with its user's present permissions, and only if `client_eof.py` allows it.
 
-Why it ends: a request gets its last error when the client has made no progress for `_patience_ms`. The rest
-of its pipeline does not wait again. A blocking command waits for as long as it was asked to, and one that a
-primary holds for as long as it would on the usual port.
+Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
+again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from itertools import takewhile
-from typing import cast
+from typing import NamedTuple, cast
 
 from shoal.cluster.effects import Level
 from shoal.cluster.routing import Refusal as ClusterError
@@ -34,13 +33,12 @@ from shoal.node.resp.writer import encode
 from shoal.node.server.acl.description import describe_permissions
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.clients.client_list import UNBLOCKED
-from shoal.node.server.clients.handing_back import HELD
-from shoal.node.server.cluster.outage import GRACE_MS
-from shoal.node.server.jobs.schedule import NOW
+from shoal.node.server.clients.nacks import HELD
 from shoal.node.server.plain import merges
+from shoal.node.server.plain.backoff import MAX_DELAY_MS, Backoff
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
+from shoal.node.server.plain.client_eof import PROMPT_MS, ClientEof
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.hang_up import PROMPT_MS, SILENCE_MS, HangUp
 from shoal.node.server.plain.link import BACKLOG, Identity, Incarnation, Link, Refusal
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
@@ -48,28 +46,35 @@ from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
 
-MAX_DELAY_MS = 64
-SAME_OUTAGE_MS = 1000
-"""A pipelined command that would wait so soon after another has given up gets its error at once."""
-_PROMPT_ATTEMPTS = 2
-"""MOVED and then ASK is the longest way that needs no waiting."""
 _UNBLOCKED = b"-%b\r\n" % UNBLOCKED.encode()
 _DIGEST = re.compile(rb"\$40\r\n([0-9a-f]{40})\r\n")
 _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
 """A plain client must never see a redirect."""
+_NO_IDENTITY = Identity(-1, 0, False, ())
 _UNTRACKED = "it may miss invalidations"
 
 
+class Watch(NamedTuple):
+    """The slot of a client's watched keys, and the link on which it watches them."""
+
+    slot: int
+    link: Link
+
+
 class PlainClient(ClientPipeline):
+    """The proxy's state for one connection to the plain port."""
+
     def __init__(self, forwarding: Forwarding, session: Session) -> None:
         super().__init__(session)
-        self.forwarding, self._context = forwarding, forwarding.context
-        self.own = self.usual = LinkSet(Identity(-1, 0, False, ()))
-        """Links for commands that would hold up other clients, and those for all other commands."""
-        self.watch: tuple[int, Link] | None = None
-        """The slot of its watched keys, and the link on which it watches them."""
+        self.forwarding = forwarding
+        self._context = forwarding.context
+        self.dedicated_links = LinkSet(_NO_IDENTITY)
+        """For commands that keep state on the primary, or would hold up other clients."""
+        self.default_links = self.dedicated_links
+        """For all other commands. Other clients share them, unless this one uses CLIENT TRACKING."""
+        self.watch: Watch | None = None
         self.tracked: Link | None = None
         """The link on which CLIENT TRACKING is on. See `tracking.py`."""
         self.caching: bytes | None = None
@@ -82,35 +87,37 @@ class PlainClient(ClientPipeline):
         """The incarnations that its last WAIT was about."""
         self._may_have_changed = True
         self._refusals: dict[Request, Refusal] = {}
-        self._stuck_at: Request | None = None
-        self._stuck_since_ms = self._attempts = self._outage_known_until_ms = 0
-        self._hang_up = HangUp(forwarding, session)
-        self._observed: tuple[Request | None, int] = None, 0
-        """After its EOF: the first request, and when that has been so for too long."""
+        """The requests that wait for a retry, and why."""
+        self._backoff = Backoff(self._context)
+        self._eof = ClientEof(forwarding, session)
         self._request_bytes_at_eof = 0
-        self._recalled_from: Link | None = None
+        self._interrupted_link: Link | None = None
 
-    # --- who the client is -------------------------------------------------------------------------
+    # --- identity ----------------------------------------------------------------------------------
 
     def session_changed(self) -> None:
-        """Python must look at the next command."""
-        self._may_have_changed, self.links = True, None
+        """Disable the fast path, so that Python checks the client's identity before its next command."""
+        self._may_have_changed = True
+        self.links = None
         if self.requests:
-            self._recall()
+            self._interrupt_blocking()
 
-    def _recall(self) -> None:
-        """Get a blocking command back at EOF or a change of user. To close its link may lose an element."""
+    def _interrupt_blocking(self) -> None:
+        """Unblock the client's blocking command after EOF or a change of user, until it has returned.
+
+        Closing its link instead could lose a popped element.
+        """
         operation = self._first_operation
-        if operation and operation.timeout and (self._hang_up.is_at_eof or self.new_identity()):
+        if operation and operation.timeout and (self._eof.is_at_eof or self.changed_identity()):
             if self.in_flight and (link := cast(Link, self.requests[0].link)).remote_id:
-                self._recalled_from = link
+                self._interrupted_link = link
                 self.forwarding.pool.unblock(link)
             else:
-                self._shorten(self.requests[0], operation.timeout)
-            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self._recall)
+                self._shorten_timeout(self.requests[0], operation.timeout)
+            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
 
-    def new_identity(self) -> Identity | None:
-        """The client's identity, if its links have another."""
+    def changed_identity(self) -> Identity | None:
+        """Return the client's identity if it differs from that of its links. Also updates `home_slot`."""
         if not self._may_have_changed:
             return None
         session = self.session
@@ -118,58 +125,71 @@ class PlainClient(ClientPipeline):
         identity = Identity(session.db.index, session.resp, session.no_touch, user)
         is_whole = identity.database or self.forwarding.routes.is_single_shard
         self.home_slot = home_slot(identity.database) if is_whole else -1
-        self._may_have_changed = identity != self.usual.identity
+        self._may_have_changed = identity != self.default_links.identity
         return identity if self._may_have_changed else None
 
-    def publish_state(self) -> None:
-        """Let the compiled loop forward the next commands, if it can. No gate of the entry is closed."""
-        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.new_identity()):
-            self.links = cast(dict[object, LinkPipeline], self.usual.by_node)
-            is_usual = self.tracked is None and not self._hang_up.is_at_eof
-            self.waiting_links = cast(dict[object, LinkPipeline], self.own.by_node) if is_usual else None
+    def enable_fast_path(self) -> None:
+        """Let the compiled loop forward the next commands, if the client's state allows it."""
+        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_identity()):
+            self.links = cast(dict[object, LinkPipeline], self.default_links.by_node)
+            may_block = self.tracked is None and not self._eof.is_at_eof
+            self.blocking_links = (
+                cast(dict[object, LinkPipeline], self.dedicated_links.by_node) if may_block else None
+            )
 
-    def adopt(self, identity: Identity) -> None:
-        """No request may be in flight, or the commands on the new links could overtake it."""
-        self._close_own_links(in_order=self.session.unreceived_pops is None)
-        self._recalled_from = self.links = None
-        former, self.own, self.usual = self.own, LinkSet(identity), self.forwarding.pool.shared(identity)
+    def switch_links(self, identity: Identity) -> None:
+        """Move the client to links with this identity. Nothing may be in flight: it could be overtaken."""
+        self._close_dedicated_links(in_order=self.session.unreceived_pops is None)
+        self._interrupted_link = None
+        self.links = None
+        former = self.dedicated_links
+        self.dedicated_links = LinkSet(identity)
+        self.default_links = self.forwarding.pool.shared(identity)
         for operation in filter(None, map(_operation_of, self.requests)):
             if operation.links is former:
-                operation.links = self.own
+                operation.links = self.dedicated_links
         session = self.session
-        self.own.on_push = lambda link, data: session.send_bytes(data)
+        self.dedicated_links.on_push = lambda link, data: session.send_bytes(data)
 
     def track_on(self, link: Link | None) -> None:
-        """There must be no request, as for `adopt`."""
-        self.tracked, self.caching, watchers = link, None, self.forwarding.route_watchers
+        """Send all commands over `link` for CLIENT TRACKING, or with None stop. Nothing may be in flight."""
+        self.tracked = link
+        self.caching = None
+        watchers = self.forwarding.route_watchers
         self.session_changed()
         if link is None:
-            self.usual, self.own.on_close = self.forwarding.pool.shared(self.own.identity), lambda _: None
+            self.default_links = self.forwarding.pool.shared(self.dedicated_links.identity)
+            self.dedicated_links.on_close = lambda _: None
             watchers.pop(self._check_tracking, None)
         else:
-            self.usual, self.own.on_close = self.own, lambda _: self._check_tracking()
+            self.default_links = self.dedicated_links
+            self.dedicated_links.on_close = lambda _: self._check_tracking()
             watchers[self._check_tracking] = None
             self._check_tracking()
 
     def _check_tracking(self) -> None:
-        link, routes, database = cast(Link, self.tracked), self.forwarding.routes, self.own.identity.database
+        """Disconnect the client unless its tracking link still leads to all keys of its database."""
+        link = cast(Link, self.tracked)
+        routes = self.forwarding.routes
+        database = self.dedicated_links.identity.database
         is_whole = database or routes.is_single_shard
         if link.is_closed or not is_whole or routes.owners[home_slot(database)] is not link.node:
             self.disconnect(_UNTRACKED)
 
     @property
     def nearest_slot(self) -> int:
-        """One of the client's shard, which runs its commands without keys."""
+        """A slot of the shard that runs the client's commands without keys."""
         return self.home_slot if self.home_slot >= 0 else self.forwarding.routes.nearest_slot
 
     @property
     def slot_of_each_shard(self) -> list[int]:
-        """One for each shard that has keys of the client's database."""
+        """One slot of each shard that has keys of the client's database."""
         return [self.home_slot] if self.home_slot >= 0 else self.forwarding.routes.slot_of_each_shard
 
     # --- starting ----------------------------------------------------------------------------------
 
     def start(self, operation: Operation) -> None:
+        """Queue an operation, and send each of its requests to the owner of its slot."""
         self._enqueue(operation)
         for request in operation.requests:
             self._route(request)
@@ -200,17 +220,21 @@ class PlainClient(ClientPipeline):
             self.add(request)
 
     def _route(self, request: Request) -> None:
+        """Send a request to the owner of its slot, or queue it for a retry if there is none."""
         if (node := self.forwarding.routes.owners[request.slot]) is None:
             error = self._refusals.get(request, _NO_OWNER).error
-            self._set_aside(request, _NO_OWNER if error.startswith((HELD, *_REDIRECTS)) else Refusal(error))
+            self._queue_for_retry(
+                request, _NO_OWNER if error.startswith((HELD, *_REDIRECTS)) else Refusal(error)
+            )
         else:
             self._send(request, self._link_for(request, node))
 
     def _link_for(self, request: Request, node: Node) -> Link:
         operation = _operation_of(request)
-        return self.forwarding.pool.link_to(node, (operation and operation.links) or self.usual)
+        return self.forwarding.pool.link_to(node, (operation and operation.links) or self.default_links)
 
     def _send(self, request: Request, link: Link, *, asking: bool = False) -> None:
+        """Send a request, after the commands that prepare its link: SCRIPT LOAD, CACHING and ASKING."""
         if link.incarnation is None and not link.requests:
             self.forwarding.retry_at(self.session.steady_ms + PROMPT_MS, link.note_delay)
             link.stop_timer = self.forwarding.cancel
@@ -218,28 +242,30 @@ class PlainClient(ClientPipeline):
             self.forwarding.scripts.provide(link, operation.scripts)
         elif operation is None:  # the compiled loop has sent it first, on a link that had its scripts
             self.forwarding.scripts.provide(link, _DIGEST.findall(request.data))
-        if operation and operation.timeout and (self._hang_up.is_at_eof or request in self._refusals):
-            self._shorten(request, operation.timeout)
-        if self.caching is not None:  # a command of the entry's own may have used it up
-            link.send_aside(b"CLIENT", b"CACHING", self.caching)
+        if operation and operation.timeout and (self._eof.is_at_eof or request in self._refusals):
+            self._shorten_timeout(request, operation.timeout)
+        if self.caching is not None:  # a command of the proxy's own may have used it up
+            link.send_internal(b"CLIENT", b"CACHING", self.caching)
         if asking:
-            link.send_aside(b"ASKING")
+            link.send_internal(b"ASKING")
         self._refusals.pop(request, None)
         link.send(request)
 
-    def _shorten(self, request: Request, timeout: Timeout) -> None:
-        """Leave it the rest of its timeout. After EOF, it may only take what is there."""
-        if (ends_ms := 0 if self._hang_up.is_at_eof else timeout.ends_ms) is not None:
+    def _shorten_timeout(self, request: Request, timeout: Timeout) -> None:
+        """Rewrite a blocking request with the rest of its timeout. After EOF, that is a millisecond."""
+        ends_ms = 0 if self._eof.is_at_eof else timeout.ends_ms
+        if ends_ms is not None:
             self.request_bytes -= len(request.data)
-            request.data = timeout.with_rest(max(ends_ms - self.session.steady_ms, 1))
+            request.data = timeout.with_timeout(max(ends_ms - self.session.steady_ms, 1))
             self.request_bytes += len(request.data)
 
     def part_answered(self, request: Request) -> None:
+        """Take the reply to an operation's request. After the last, start its next round or reply."""
         operation = cast(Operation, request.operation)
         request.operation = None
         if request is not operation.requests[-1]:
             return
-        if operation.timeout is not None and self._was_cut_short(operation, request):
+        if operation.timeout is not None and self._handle_interruption(operation, request):
             return
         replies = [cast(bytes, part.reply) for part in operation.requests]
         if operation.follow_up is not None and (requests := operation.follow_up(replies)):
@@ -250,14 +276,17 @@ class PlainClient(ClientPipeline):
         if not operation.is_silent:
             self.session.send_bytes(reply)
 
-    def _was_cut_short(self, operation: Operation, request: Request) -> bool:
-        """Deal with the reply to a blocking command, if `_shorten` or `_recall` has caused it."""
-        if self._hang_up.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
+    def _handle_interruption(self, operation: Operation, request: Request) -> bool:
+        """If the proxy itself has ended a blocking command, drop or retry it, and return True."""
+        if self._eof.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
             self._abandon()
-        elif request.reply == _UNBLOCKED and self._recalled_from and request.link is self._recalled_from:
-            request.reply, request.operation = None, operation
+        elif (
+            request.reply == _UNBLOCKED and self._interrupted_link and request.link is self._interrupted_link
+        ):
+            request.reply = None
+            request.operation = operation
             self.add(request)
-            self._set_aside(request, Refusal(HELD))
+            self._queue_for_retry(request, Refusal(HELD))
         else:
             return False
         return True
@@ -265,22 +294,25 @@ class PlainClient(ClientPipeline):
     # --- pausing -----------------------------------------------------------------------------------
 
     def pause(self, held: list[bytes] | None = None) -> None:
-        """`held` is a command that runs afterwards."""
+        """Start no command until all requests are answered. `held` is the command that runs first then."""
         if self.requests and not self.is_paused:
             self.is_paused = True
             self.forwarding.blocked.block(self.session, Blocked(BlockReason.FORWARDED, retry=held))
 
-    def fell_quiet(self) -> None:
+    def drained(self) -> None:
+        """Retry a paused client's refused requests, or resume it. Called once none is in flight."""
         if self.requests:
-            self._plan_retry()
+            self._schedule_retry()
             return
-        session, hang_up = self.session, self._hang_up
-        if hang_up.has_waited and self.end_if_abandoned():
+        session = self.session
+        if self._eof.has_waited and self.end_if_abandoned():
             return
-        if hang_up.is_at_eof and hang_up.awaits_reset(self.fell_quiet):
+        if self._eof.is_at_eof and self._eof.awaits_reset(self.drained):
             return
-        self.is_paused, self._stuck_at, hang_up.has_waited = False, None, False
-        hang_up.progress_ms = session.steady_ms
+        self.is_paused = False
+        self._backoff.request = None
+        self._eof.has_waited = False
+        self._eof.progress_ms = session.steady_ms
         blocked = self.forwarding.blocked.forget(session)
         if blocked is not None and blocked.retry is not None:
             session.pending.appendleft(blocked.retry)
@@ -295,10 +327,10 @@ class PlainClient(ClientPipeline):
     def _first_operation(self) -> Operation | None:
         return _operation_of(self.requests[0]) if self.requests else None
 
-    # --- sending again -----------------------------------------------------------------------------
+    # --- retrying ----------------------------------------------------------------------------------
 
-    def take_back(self, request: Request, refusal: Refusal) -> None:
-        """The request has not run, or it only reads."""
+    def request_refused(self, request: Request, refusal: Refusal) -> None:
+        """Retry or fail a request that its link will not answer. It has not run, or it only reads."""
         if request.link is self.tracked:
             self.disconnect(_UNTRACKED)
             return
@@ -308,54 +340,54 @@ class PlainClient(ClientPipeline):
         elif (fallback := _fallback_of(request)) is not None and refusal.error != HELD:
             request.reply = fallback
         else:
-            self._set_aside(request, refusal)
+            self._queue_for_retry(request, refusal)
         self.pass_replies()
 
-    def _set_aside(self, request: Request, refusal: Refusal) -> None:
+    def _queue_for_retry(self, request: Request, refusal: Refusal) -> None:
         self._refusals[request] = refusal
-        if refusal is BACKLOG and request is self._stuck_at:  # a delay would put it behind all others again
-            self._stuck_at = None
-        self._hang_up.has_waited |= self._is_wait(refusal)
+        if refusal is BACKLOG and request is self._backoff.request:
+            self._backoff.request = None  # a delay would put it behind all others again
+        self._eof.has_waited |= self._is_wait(refusal)
         self.pause()
         if not self.in_flight:
-            self._plan_retry()
+            self._schedule_retry()
 
     def _is_wait(self, refusal: Refusal) -> bool:
-        is_delayed = self._stuck_at is self.requests[0] and self._attempts >= _PROMPT_ATTEMPTS
-        return not refusal.error.startswith(_REDIRECTS) and (is_delayed or not refusal.is_skipped)
+        """Whether the refusal counts as waiting, by the rules of `client_eof.py`."""
+        if refusal.error.startswith(_REDIRECTS):
+            return False
+        return not refusal.is_skipped or self._backoff.is_delaying(self.requests[0])
 
-    def _plan_retry(self) -> None:
-        now_ms = self._context.keyspace.steady_ms
-        if self._stuck_at is not self.requests[0]:
-            self._stuck_at, self._stuck_since_ms, self._attempts = self.requests[0], now_ms, 0
-        due_ms = NOW
-        if self._attempts >= _PROMPT_ATTEMPTS:
-            longest_ms = MAX_DELAY_MS + self.request_bytes // 1024  # each attempt sends them again
-            delay_ms = min(2 ** min(self._attempts - 1, 10), longest_ms)
-            # Clients that retry in step would always be skipped behind the same one.
-            due_ms = now_ms + self._context.rng.randint(delay_ms // 2, delay_ms)
+    def _schedule_retry(self) -> None:
+        due_ms = self._backoff.next_attempt_ms(self.requests[0], self.request_bytes)
         self.forwarding.retry_at(due_ms, self.retry)
 
     def retry(self) -> None:
+        """Resend the refused requests in order, or fail them if the first has timed out."""
         waiting = [request for request in self.requests if request.reply is None]
         if self.in_flight or not waiting or not self._is_ready_for_replies():
             return
-        first, refusal = waiting[0], self._refusals[waiting[0]]
-        if (reply := self._last_reply(first, refusal)) is not None:
-            self._give_up(waiting, reply)
+        first = waiting[0]
+        refusal = self._refusals[waiting[0]]
+        if (reply := self._reply_if_expired(first, refusal)) is not None:
+            self._fail(waiting, reply)
             return
         if sum(len(request.reply or b"") for request in self.requests) > MAX_UNSENT_BYTES:
             waiting = list(takewhile(lambda request: request.reply is None, self.requests))
         if refusal is BACKLOG:
             del waiting[self.window :]  # the large replies have shrunk it
-        self._attempts += 1
-        if (identity := self.new_identity()) is not None or self._recalled_from is not None:
-            self.adopt(identity or self.own.identity)
+        self._backoff.attempts += 1
+        if (identity := self.changed_identity()) is not None or self._interrupted_link is not None:
+            self.switch_links(identity or self.dedicated_links.identity)
             if not self.requests:  # it was tracking on the old links
                 return
         if refusal.node is not None and not refusal.node.is_failing and _fallback_of(first) is None:
             self._send(first, self._link_for(first, refusal.node), asking=refusal.error.startswith(b"ASK "))
             return
+        self._resend(waiting)
+
+    def _resend(self, waiting: list[Request]) -> None:
+        """Route the requests anew. One with a fallback stays on its link, or else gets that reply."""
         for request in waiting:
             if (fallback := _fallback_of(request)) is None:
                 self._route(request)
@@ -364,49 +396,46 @@ class PlainClient(ClientPipeline):
                 request.reply = fallback
             else:
                 self._send(request, cast(Link, request.link))
-        if first.reply is not None:
+        if waiting[0].reply is not None:
             self.pass_replies()
 
     def _is_ready_for_replies(self) -> bool:
-        """If not, the client has been ended, or `retry` runs again."""
+        """Whether the client still reads. If not, this disconnects it or schedules `retry` again."""
         has_reply_since_eof = self.request_bytes < self._request_bytes_at_eof
-        if (has_reply_since_eof and self._hang_up.awaits_reset(self.retry)) or self.end_if_abandoned():
+        if (has_reply_since_eof and self._eof.awaits_reset(self.retry)) or self.end_if_abandoned():
             return False
         if is_behind := self.session.out_bytes > MAX_UNSENT_BYTES:
-            self._stuck_since_ms = self.session.steady_ms
+            self._backoff.restart_timeout()
             self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
         return not is_behind
 
-    def _last_reply(self, request: Request, refusal: Refusal) -> bytes | None:
-        """None if the request may wait on."""
-        session, error, now_ms = self.session, refusal.error, self._context.keyspace.steady_ms
+    def _reply_if_expired(self, request: Request, refusal: Refusal) -> bytes | None:
+        """Return the final reply of a refused request that has timed out, or None if it may be retried."""
+        session = self.session
+        error = refusal.error
+        now_ms = self._context.keyspace.steady_ms
         if error == HELD:
-            self._stuck_since_ms = now_ms
+            self._backoff.restart_timeout()
             return None
         if (operation := _operation_of(request)) is not None and operation.timeout is not None:
             ends_ms = operation.timeout.ends_ms
             return None if ends_ms is None or now_ms < ends_ms else encode(NULL_ARRAY, session.resp)
-        is_same_outage = now_ms < self._outage_known_until_ms and self._is_wait(refusal)
-        if not is_same_outage and now_ms - self._stuck_since_ms <= self._patience_ms:
+        is_same_outage = self._backoff.is_outage_known and self._is_wait(refusal)
+        if not (is_same_outage or self._backoff.has_timed_out):
             return None
         has_more = session.has_input or (session.blocked is not None and session.blocked.retry is not None)
-        self._outage_known_until_ms = now_ms + SAME_OUTAGE_MS if has_more else 0
+        self._backoff.record_timeout(has_more_commands=has_more)
         return b"-%b\r\n" % (_UNSETTLED if error.startswith(_REDIRECTS) else error)
 
-    def end_stuck_wait(self, error: bytes | None) -> bool:
+    def unblock_locally(self, error: bytes | None) -> bool:
         """End a blocking command that no primary has at the moment. Returns whether there was one."""
         operation = None if self.in_flight else self._first_operation
         if operation is None or operation.timeout is None:
             return False
-        self._give_up(operation.requests, error or encode(NULL_ARRAY, self.session.resp))
+        self._fail(operation.requests, error or encode(NULL_ARRAY, self.session.resp))
         return True
 
-    @property
-    def _patience_ms(self) -> int:
-        """Long enough to detect a silent primary and elect another."""
-        return self._context.config.cluster_node_timeout + GRACE_MS
-
-    def _give_up(self, requests: list[Request], reply: bytes) -> None:
+    def _fail(self, requests: list[Request], reply: bytes) -> None:
         for request in requests:
             request.reply = reply
         self._refusals.clear()
@@ -415,52 +444,54 @@ class PlainClient(ClientPipeline):
     # --- ending ------------------------------------------------------------------------------------
 
     def input_ended(self) -> None:
-        """See `hang_up.py`. As on one server, a blocking command takes only what is there."""
-        hang_up, operation, self.waiting_links = self._hang_up, self._first_operation, None
+        """Handle EOF by the rules of `client_eof.py`. A blocking command takes only what is there."""
+        operation = self._first_operation
+        self.blocking_links = None
         has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)
-        hang_up.input_ended(is_stuck=bool(self.requests) and not (has_new_link or self.session.out_bytes))
+        self._eof.input_ended(is_stuck=bool(self.requests) and not (has_new_link or self.session.out_bytes))
         self._request_bytes_at_eof = self.request_bytes
-        cannot_be_recalled = operation and operation.may_block and operation.timeout is None
-        if cannot_be_recalled or (hang_up.forbids_sending and self._can_withdraw()):
+        is_uninterruptible = operation and operation.may_block and operation.timeout is None
+        if is_uninterruptible or (self._eof.forbids_sending and self._can_withdraw()):
             self._abandon()
         else:
-            self._recall()
+            self._interrupt_blocking()
             self._watch_progress()
 
     def _can_withdraw(self) -> bool:
         """Whether its first request has yet to leave, or may be waiting on a link that ends with it."""
         if not self.requests:
             return False
-        link = (first := self.requests[0]).link
+        first = self.requests[0]
+        link = first.link
         if first in self._refusals or (link and (link.incarnation is None or link is self.tracked)):
             return True
         operation = _operation_of(first)
         return operation is not None and (operation.may_block or operation.fallback is not None)
 
     def _watch_progress(self) -> None:
-        first, now_ms = self.requests[0] if self._can_withdraw() else None, self.session.steady_ms
-        if first is None or first is not self._observed[0] or self.session.out_bytes:
-            self._observed = first, now_ms + SILENCE_MS
-        if now_ms < self._observed[1]:
-            self.forwarding.retry_at(now_ms + PROMPT_MS, self._watch_progress)
-        else:
+        """After EOF, drop the client once its first request has stalled and can still be withdrawn."""
+        if self._eof.has_stalled(self.requests[0] if self._can_withdraw() else None):
             self._abandon()
+        else:
+            self.forwarding.retry_at(self.session.steady_ms + PROMPT_MS, self._watch_progress)
 
     def end_if_abandoned(self) -> bool:
-        if is_abandoned := self._hang_up.forbids_sending:
+        """Drop the client if it has hung up while a command was waiting. Returns whether it has."""
+        if is_abandoned := self._eof.forbids_sending:
             self._abandon()
         return is_abandoned
 
     def _abandon(self) -> None:
         self.disconnect("it has hung up while a command was waiting")
-        self._close_own_links(in_order=False)
+        self._close_dedicated_links(in_order=False)
 
-    def lose_track(self, reason: str) -> None:
+    def outcome_unknown(self, reason: str) -> None:
+        """Disconnect the client, because its write may or may not have run."""
         self._context.statistics.plain_unknown_outcomes += 1
         self.disconnect(f"the outcome of its write is unknown ({reason})")
 
     def disconnect(self, reason: str) -> None:
-        """It still gets the replies that are on their way to it."""
+        """Drop the client's requests, and close its connection after the replies that are queued."""
         session = self.session
         self._context.log(Level.VERBOSE, f"Closing the plain client {session.address}: {reason}")
         self._drop_requests()
@@ -469,38 +500,44 @@ class PlainClient(ClientPipeline):
             session.close_after_reply()
 
     def end(self) -> None:
-        """The connection has been closed."""
+        """Release the client's requests and links, once its connection is closed."""
         in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
         self._drop_requests()
         if self.tracked is not None:
             self.track_on(None)
-        self._close_own_links(in_order=in_order)
+        self._close_dedicated_links(in_order=in_order)
         self.on_end()
         self.on_end = lambda: None
-        self.session.forwarding = self.session.divert = self.session.unreceived_pops = None
+        self.session.forwarding = None
+        self.session.divert = None
+        self.session.unreceived_pops = None
 
     def _drop_requests(self) -> None:
         for request in self.requests:
-            request.client = request.operation = None
+            request.client = None
+            request.operation = None
             if request.link is not None:
                 cast(Link, request.link).withdraw(request)
-        for timer in (self.retry, self.fell_quiet, self._recall, self._watch_progress):
+        for timer in (self.retry, self.drained, self._interrupt_blocking, self._watch_progress):
             self.forwarding.cancel(timer)
         self.requests.clear()
         self._refusals.clear()
-        self.in_flight, self.is_paused = 0, False
+        self.in_flight = 0
+        self.is_paused = False
 
-    def _close_own_links(self, *, in_order: bool) -> None:
-        for link in list(self.own.by_node.values()):
+    def _close_dedicated_links(self, *, in_order: bool) -> None:
+        for link in list(self.dedicated_links.by_node.values()):
             link.close("its client has gone", in_order=in_order)
 
 
 def _operation_of(request: Request) -> Operation | None:
-    """The compiled loop leaves out that of a blocking command, because most are simply answered."""
+    """Return a request's operation. For a blocking command of the compiled loop, create it on first use."""
     if request.sent_ms is not None and (client := cast(PlainClient | None, request.client)) is not None:
         argv = list(map(merges.text, merges.elements(request.data)))
         timeout = timeout_for(client.session, client.forwarding.table.find(argv), argv, request.sent_ms)
-        request.operation = Operation([request], links=client.own, timeout=timeout, may_block=bool(timeout))
+        request.operation = Operation(
+            [request], links=client.dedicated_links, timeout=timeout, may_block=bool(timeout)
+        )
         request.sent_ms = None
     return cast(Operation | None, request.operation)
 

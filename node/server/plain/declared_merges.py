@@ -11,14 +11,16 @@ from shoal.node.commands.spec import Merged
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.writer import encode
 from shoal.node.server.plain import merges
-from shoal.node.server.plain.merges import Merge, array, elements, like, pairs, text
+from shoal.node.server.plain.merges import Merge, array, elements, map_like, pairs, text
 from shoal.node.server.state.command_entry import CommandEntry
 
 _DEFAULT_COUNT = 10
 
 
 def merge_of(entry: CommandEntry, argv: Arguments, rng: Random) -> Merge:
-    merged, name = entry.spec.merged or Merged.FIRST, entry.spec.name
+    """Return the function that merges the nodes' replies to a command."""
+    merged = entry.spec.merged or Merged.FIRST
+    name = entry.spec.name
     merge: Merge
     if merged is Merged.RANDOM:
         merge = partial(merges.any_value, rng)
@@ -32,6 +34,7 @@ def merge_of(entry: CommandEntry, argv: Arguments, rng: Random) -> Merge:
 
 
 def _guarded(merge: Merge, replies: list[bytes]) -> bytes:
+    """Merge a plug-in's replies, or return an error if they have the wrong types."""
     try:
         return merge(replies)
     except (ValueError, AssertionError):
@@ -55,37 +58,40 @@ def _by_name(replies: list[bytes]) -> dict[bytes, list[bytes]]:
 
 
 def _sum_by_name(replies: list[bytes]) -> bytes:
-    """A name that was asked for twice is answered twice."""
-    values, own = _by_name(replies), pairs(replies[0])
+    """Add up maps from names to counts. A name that was asked for twice is answered twice."""
+    values = _by_name(replies)
+    own = pairs(replies[0])
     names = [name for name, _ in own] + sorted(values.keys() - dict(own))
-    return like(replies[0], [(name, merges.total(values[name])) for name in names])
+    return map_like(replies[0], [(name, merges.total(values[name])) for name in names])
 
 
 def _reports(replies: list[bytes]) -> bytes:
+    """Join the shards' texts, each under a heading."""
     if len(replies) == 1 or all(map(merges.is_error, replies)):
         return replies[0]
-    texts = [each[1:-2] + b"\n" if merges.is_error(each) else merges.prose(each) for each in replies]
+    texts = [each[1:-2] + b"\n" if merges.is_error(each) else merges.verbatim_text(each) for each in replies]
     parts = [b"Shard %d of %d:\n%b" % (at, len(texts), each) for at, each in enumerate(texts, 1)]
-    return merges.prose_like(merges.best(replies), b"\n".join(parts))
+    return merges.verbatim_like(merges.best(replies), b"\n".join(parts))
 
 
 def _lines(replies: list[bytes]) -> bytes:
-    return merges.prose_like(replies[0], b"".join(map(merges.prose, replies)))
+    return merges.verbatim_like(replies[0], b"".join(map(merges.verbatim_text, replies)))
 
 
 def _killed(replies: list[bytes]) -> bytes:
-    """It is enough if one node knows the user or the address."""
+    """Merge CLIENT KILL. It is enough if one node knows the user or the address."""
     known = [reply for reply in replies if not reply.startswith(b"-ERR No such ")] or replies
     return merges.unless_failed(merges.total if known[0][:1] == b":" else merges.first, is_write=False)(known)
 
 
 def _pattern_count(replies: list[bytes]) -> bytes:
-    """A part names its patterns. Shoal 0.3 only counts them."""
+    """Merge PUBSUB NUMPAT by counting distinct patterns. A node of Shoal 0.3 sends only its count."""
     names = {name for reply in replies if reply.startswith(b"*") for name in elements(reply)}
     return merges.total([b":%d" % len(names), *[reply for reply in replies if reply.startswith(b":")]])
 
 
 def _newest(time_at: int, count: Arguments, replies: list[bytes]) -> bytes:
+    """Merge logs, and keep the newest entries. `time_at` is the index of an entry's timestamp."""
     if not replies[0].startswith(b"*"):  # ACL LOG RESET
         return replies[0]
     entries = sorted(elements(merges.union(replies)), key=lambda each: -_number(elements(each)[time_at]))
@@ -94,6 +100,7 @@ def _newest(time_at: int, count: Arguments, replies: list[bytes]) -> bytes:
 
 
 def _latest_spikes(replies: list[bytes]) -> bytes:
+    """Merge LATENCY LATEST: each event's most recent spike, and its maximum on any node."""
     events: dict[bytes, list[list[bytes]]] = defaultdict(list)
     for row in sorted(map(elements, elements(merges.union(replies))), key=lambda row: _number(row[1])):
         events[row[0]].append(row)
@@ -101,17 +108,17 @@ def _latest_spikes(replies: list[bytes]) -> bytes:
 
 
 def _spikes(replies: list[bytes]) -> bytes:
-    """As on one server, a second has only its worst spike."""
+    """Merge LATENCY HISTORY. As on one server, a second has only its worst spike."""
     rows = sorted((_number(at), _number(ms)) for at, ms in map(elements, elements(merges.union(replies))))
     return encode([[at, ms] for at, ms in dict(rows).items()], 2)
 
 
 def _histograms(replies: list[bytes]) -> bytes:
-    return like(replies[0], [(name, _histogram(some)) for name, some in _by_name(replies).items()])
+    return map_like(replies[0], [(name, _histogram(some)) for name, some in _by_name(replies).items()])
 
 
 def _histogram(replies: list[bytes]) -> bytes:
-    """The counts are cumulative, and empty buckets are left out."""
+    """Merge one command's LATENCY HISTOGRAM. The counts are cumulative, and empty buckets are left out."""
     (calls_name, calls), (name, histograms) = _by_name(replies).items()
     buckets: Counter[bytes] = Counter()
     for histogram in histograms:
@@ -121,16 +128,19 @@ def _histogram(replies: list[bytes]) -> bytes:
             below = _number(count)
     bounds = sorted(buckets, key=_number)
     counts = [b":%d\r\n" % count for count in accumulate(buckets[bound] for bound in bounds)]
-    merged = like(replies[0], list(zip(bounds, counts, strict=True)))
-    return like(replies[0], [(calls_name, merges.total(calls)), (name, merged)])
+    merged = map_like(replies[0], list(zip(bounds, counts, strict=True)))
+    return map_like(replies[0], [(calls_name, merges.total(calls)), (name, merged)])
 
 
 def _memory_stats(replies: list[bytes]) -> bytes:
+    """Merge MEMORY STATS: add up the sizes, recompute the ratios, and take the worst fragmentation."""
     values = {text(name): some for name, some in _by_name(replies).items()}
     sums: dict[bytes, float] = {
         name: sum(_number(each) for each in some if each.startswith(b":")) for name, some in values.items()
     }
-    used, dataset, keys = sums[b"total.allocated"], sums[b"dataset.bytes"], sums[b"keys.count"]
+    used = sums[b"total.allocated"]
+    dataset = sums[b"dataset.bytes"]
+    keys = sums[b"keys.count"]
     sums[b"keys.bytes-per-key"] = dataset // keys if keys else 0
     sums[b"dataset.percentage"] = dataset * 100 / max(used, 1)
     sums[b"peak.percentage"] = used * 100 / max(sums[b"peak.allocated"], 1)

@@ -9,9 +9,9 @@ from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.jobs.schedule import NEVER, NOW
-from shoal.node.server.plain.known_scripts import KnownScripts
 from shoal.node.server.plain.link_pool import LinkPool
 from shoal.node.server.plain.routes import Routes
+from shoal.node.server.plain.script_registry import ScriptRegistry
 from shoal.node.server.state.client_state import Forwarded
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
@@ -24,23 +24,24 @@ class Forwarding:
     def __init__(
         self, context: ServerContext, blocked: BlockedClients, default_user: User, table: CommandTable
     ) -> None:
-        self.context, self.blocked, self.table = context, blocked, table
-        self.routes, self.pool = Routes(context), LinkPool(context, default_user)
-        self.scripts = KnownScripts()
+        self.context = context
+        self.blocked = blocked
+        self.table = table
+        self.routes = Routes(context)
+        self.pool = LinkPool(context, default_user)
+        self.scripts = ScriptRegistry()
         self.route_watchers: dict[Callable[[], None], None] = {}
-        self.retry_ms = self._followed_ms = NEVER
+        self.retry_ms = NEVER
+        self._followed_ms = NEVER
         self.resumed_ms = -NEVER
         """When this process last went on after it had hung for longer than the node timeout."""
         self._retries: dict[Callable[[], None], int] = {}
         self._members: list[tuple[Node, bool, bool, str]] = []
 
     def follow_cluster(self) -> None:
-        """Call this after each change of the topology, and on each tick."""
-        cluster, now_ms = self.context.cluster, self.context.keyspace.steady_ms
-        if cluster is not None:
-            if now_ms - self._followed_ms > max(self.context.config.cluster_node_timeout, _MIN_HANG_MS):
-                self.resumed_ms = now_ms
-            self._followed_ms = now_ms
+        """Update the links and routes. Call this after each change of the topology, and on each tick."""
+        if (cluster := self.context.cluster) is not None:
+            self._detect_own_stall()
         nodes = () if cluster is None else cluster.view.nodes.values()
         members = [(node, node.is_primary, node.is_failing, node.ip) for node in nodes]
         if members != self._members:
@@ -49,20 +50,35 @@ class Forwarding:
         was_single_shard = self.routes.is_single_shard
         has_new_routes = self.routes.update()
         if self.routes.is_single_shard != was_single_shard:
-            for session in self.context.sessions.values():
-                if session.forwarding is not None:
-                    session.forwarding.session_changed()
+            self.disable_fast_path()
         if has_new_routes:
-            for request in [request for link in self.pool.links for request in link.requests]:
-                if request.client is not None:
-                    cast(Forwarded, request.client).pause()
-            for retry in self._retries:
-                self.retry_at(NOW, retry)
-            for watcher in list(self.route_watchers):
-                watcher()
+            self._routes_changed()
         self.pool.sweep()
 
+    def disable_fast_path(self) -> None:
+        """Make Python check the next command of every plain client."""
+        for session in self.context.sessions.values():
+            if session.forwarding is not None:
+                session.forwarding.session_changed()
+
+    def _detect_own_stall(self) -> None:
+        now_ms = self.context.keyspace.steady_ms
+        if now_ms - self._followed_ms > max(self.context.config.cluster_node_timeout, _MIN_HANG_MS):
+            self.resumed_ms = now_ms
+        self._followed_ms = now_ms
+
+    def _routes_changed(self) -> None:
+        """Pause the clients with requests on the old routes, and retry refused requests at once."""
+        for request in [request for link in self.pool.links for request in link.requests]:
+            if request.client is not None:
+                cast(Forwarded, request.client).pause()
+        for retry in self._retries:
+            self.retry_at(NOW, retry)
+        for watcher in list(self.route_watchers):
+            watcher()
+
     def retry_at(self, due_ms: int, retry: Callable[[], None]) -> None:
+        """Schedule a callback, or reschedule it. It runs early if the routes change."""
         self._retries[retry] = due_ms
         self.retry_ms = min(self.retry_ms, due_ms)
 
@@ -70,6 +86,7 @@ class Forwarding:
         self._retries.pop(retry, None)
 
     def retry_due(self) -> None:
+        """Run the callbacks that are due, the earliest first."""
         now_ms = self.context.keyspace.steady_ms
         due = [retry for retry, due_ms in self._retries.items() if due_ms <= now_ms]
         for retry in sorted(due, key=self._retries.__getitem__):

@@ -1,6 +1,6 @@
 """INFO for a plain client: that of its database's primary, with the cluster's totals.
 
-Libraries send INFO whenever they connect. So it is hasty, and those that ask at once share a survey.
+Libraries send INFO whenever they connect. So its fan-out is best-effort, and concurrent clients share one.
 """
 
 from __future__ import annotations
@@ -14,27 +14,32 @@ from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.fan_out import FanOut, may_be_alive, members, part_of
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
-from shoal.node.server.plain.survey import Survey, is_working, members, part_of
 from shoal.node.server.state.command_entry import CommandEntry
 
 _POLICY = re.compile(r"maxmemory_policy:[\w-]+")
-"""It stays that of the database. BullMQ reads it to see whether its jobs may be evicted."""
+"""The policy stays that of the database's primary. BullMQ reads it to see whether jobs may be evicted."""
 
 
-class _Totals(Survey):
+class _Totals(FanOut):
+    """A fan-out of INFO that adds up the nodes' figures."""
+
     @cached_property
     def _sections(self) -> dict[str, str]:
         texts = {node: _text(reply) for node, reply in self.replies.items() if not merges.is_error(reply)}
         sections = cluster_info.totals((text, node.owns_slots) for node, text in texts.items())
         absent = [node for node in members(self._forwarding) if node not in texts]
-        if missing := [node.slot_count for node in absent if node.owns_slots or is_working(node)]:
+        if missing := [node.slot_count for node in absent if node.owns_slots or may_be_alive(node)]:
             sections[cluster_info.INCOMPLETE] = cluster_info.incomplete_section(len(missing), sum(missing))
         return sections
 
     def merge(self, replies: list[bytes]) -> bytes:
-        """Without any primary's part, the reply stays as it is. It says by itself what it lacks."""
+        """Put the cluster's totals into the INFO of the database's primary.
+
+        Without any primary's part, the reply stays as it is. It says by itself what it lacks.
+        """
         has_primary = any(
             node.owns_slots and not merges.is_error(part) for node, part in self.replies.items()
         )
@@ -45,7 +50,7 @@ class _Totals(Survey):
         merged = own | self._sections
         if policy := _POLICY.search(own.get("# Memory", "")):
             merged["# Memory"] = _POLICY.sub(policy[0], merged["# Memory"])
-        return merges.prose_like(replies[0], "\r\n".join(merged.values()).encode("latin-1"))
+        return merges.verbatim_like(replies[0], "\r\n".join(merged.values()).encode("latin-1"))
 
 
 class ClusterInfo:
@@ -54,7 +59,9 @@ class ClusterInfo:
         self._latest: _Totals | None = None
 
     def ask(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        data, wanted = encode_command(argv), [word.decode("latin-1").lower() for word in argv[1:]]
+        """Run INFO, with a fan-out if the wanted sections have totals."""
+        data = encode_command(argv)
+        wanted = [word.decode("latin-1").lower() for word in argv[1:]]
         if wanted == ["server"] and not client.session.db.index:  # the tool needs it most without a primary
             client.answer(encode(entry.handler(client.session, b"server"), client.session.resp))
             return
@@ -64,8 +71,10 @@ class ClusterInfo:
         totals = None if wanted else self._recent(client)
         if totals is None:
             is_quick = "keysizes" not in wanted  # that scans all keys
-            links = self._links if is_quick else client.own
-            totals = _Totals(client.forwarding, links, part_of(argv), is_hasty=is_quick, for_older=data)
+            links = self._links if is_quick else client.dedicated_links
+            totals = _Totals(
+                client.forwarding, links, part_of(argv), is_best_effort=is_quick, legacy_request=data
+            )
         if not wanted:
             self._latest = totals
         merge = totals.merge
@@ -74,11 +83,14 @@ class ClusterInfo:
         )
 
     def _recent(self, client: PlainClient) -> _Totals | None:
-        """An older one could lack a write that was acknowledged before this client asked."""
+        """Return a fan-out to share: one of this millisecond that has no reply yet.
+
+        An older one could lack a write that was acknowledged before this client asked.
+        """
         latest = self._latest
         is_new = latest is not None and latest.began_ms == client.session.steady_ms and not latest.replies
         return latest if is_new else None
 
 
 def _text(reply: bytes) -> str:
-    return merges.prose(reply).decode("latin-1")
+    return merges.verbatim_text(reply).decode("latin-1")

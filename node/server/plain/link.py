@@ -1,4 +1,4 @@
-"""A link: the connection on which an entry sends commands to one primary."""
+"""A link: the connection on which a proxy sends commands to one primary."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
-from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK, HELD
+from shoal.node.server.clients.nacks import FENCE, HELD, NACK
 from shoal.node.server.cluster.peer_links import client_address_of, printable
 from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request, split_values
-from shoal.node.server.plain.splitting import take_apart
+from shoal.node.server.plain.splitting import split_by_slot
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePlainLink
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
@@ -27,12 +27,12 @@ from shoal.support.lazy_dataclasses import dataclass
 _FENCE = encode_command((FENCE,))
 _ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")
 _OTHER_SERVER = "runs a server that cannot serve a plain port"
-_PASSING = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
-"""Refusals of a greeting that waiting may cure. A node has no cluster until it has loaded its files."""
+_TRANSIENT = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
+"""Refusals of a handshake that are worth a retry. A node has no cluster until it has loaded its files."""
 
 
 def renamed(config: Config, name: bytes, *arguments: bytes) -> list[bytes]:
-    """A command of the entry's own, after `rename-command`. Those of clients have the new names already."""
+    """Apply `rename-command` to a command of the proxy. Those of clients have the new names already."""
     for old, new, _ in config.renamed_commands:
         if name.lower() == old.lower().encode("utf-8", "surrogateescape"):
             name = new.encode("utf-8", "surrogateescape")
@@ -64,21 +64,23 @@ class Refusal(NamedTuple):
 
     error: bytes
     node: Node | None = None
+    """The node to try next, if the primary has named one."""
     is_final: bool = False
+    """Whether a retry is pointless, so that the client gets the error."""
     is_skipped: bool = False
     """Whether it was only behind the command that the error is about."""
 
 
 BACKLOG = Refusal(HELD, is_skipped=True)
-"""Nothing is wrong, so this costs a request no attempt. Compare it by identity. See `return_backlog`."""
+"""A NACK for flow control, which counts as no attempt. Compare it by identity. See `nack_backlog`."""
 
 
 class Sender(Protocol):
     """What a link tells the client of a request that it will not answer, or is about to send."""
 
-    def take_back(self, request: Request, refusal: Refusal) -> None: ...
+    def request_refused(self, request: Request, refusal: Refusal) -> None: ...
 
-    def lose_track(self, reason: str) -> None: ...
+    def outcome_unknown(self, reason: str) -> None: ...
 
     def end_if_abandoned(self) -> bool: ...
 
@@ -91,7 +93,8 @@ class LinkSession(Session):
     def __init__(self, context: ServerContext, default_user: User) -> None:
         super().__init__(context.keyspace, context.rng, context.encoding_limits, default_user)
         self.id = context.new_session_id()
-        self.authenticated = self.skips_confirmation = True
+        self.authenticated = True
+        self.skips_confirmation = True
         self.parser.restrict(False)
 
     def send_bytes(self, data: bytes) -> None:
@@ -111,7 +114,10 @@ class LinkSession(Session):
 
 
 class Link(LinkPipeline):
-    """No request leaves before the greeting is accepted. Another server would run it as the nodes' user."""
+    """A connection to one primary, with its handshake and its handling of NACKs and failures.
+
+    No request leaves before the handshake is accepted. Another server would run it as the nodes' user.
+    """
 
     def __init__(
         self,
@@ -122,14 +128,17 @@ class Link(LinkPipeline):
         incarnation_of: Callable[[Node, bytes], Incarnation],
     ) -> None:
         super().__init__(session, context.outgoing)
-        self._context, self.node, self._identity = context, node, identity
-        self._incarnation_of, self.address = incarnation_of, client_address_of(node, context.config)
+        self._context = context
+        self.node = node
+        self._identity = identity
+        self._incarnation_of = incarnation_of
+        self.address = client_address_of(node, context.config)
         session.link = self
         self.is_closed = False
         self.remote_id: list[bytes] = []
         """The other node's run id, and its client id for this link. Empty until it has accepted the link."""
         self.scripts: set[bytes] = set()
-        """The digests of those that were loaded through this link."""
+        """The digests of the scripts that were loaded through this link."""
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
         self.stop_timer: Callable[[Callable[[], None]], None] = lambda timer: None
@@ -137,12 +146,13 @@ class Link(LinkPipeline):
         self._is_introduced = False
         self._delayed_ms = NEVER
 
-    def send_aside(self, *command: bytes) -> None:
+    def send_internal(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
         if not self.is_closed:
             self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
 
     def note_delay(self) -> None:
+        """Record that the handshake is slow. See `is_new`."""
         self._delayed_ms = self._context.keyspace.steady_ms
 
     @property
@@ -151,55 +161,59 @@ class Link(LinkPipeline):
         return self.incarnation is None and self._context.keyspace.steady_ms <= self._delayed_ms
 
     def withdraw(self, request: Request) -> None:
-        """If it has not left, PING takes its place. That uses up an ASKING before it."""
+        """Cancel a request that has not left yet. PING takes its place, to use up an ASKING before it."""
         if self.incarnation is None:
-            request.data, request.count = encode_command(renamed(self._context.config, b"PING")), 1
+            request.data = encode_command(renamed(self._context.config, b"PING"))
+            request.count = 1
 
     def opened(self) -> None:
+        """Send the handshake: the nodes' login, the proxy's id and the clients' identity."""
         assert self._context.cluster is not None
         introduction = [b"PLAIN-ENTRY", self._context.cluster.view.myself.id.encode()]
         database, resp, no_touch, user = self._identity
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
-        greeting = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
+        handshake = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
         login = [renamed(self._context.config, *command) for command in self._login.commands]
-        self.write(self._login.proof.send(encode_commands([*login, introduction, greeting])))
+        self.write(self._login.proof.send(encode_commands([*login, introduction, handshake])))
 
-    def received_other(self, data: bytes, is_handed_back: bool) -> None:
+    def received_other(self, data: bytes, is_nack: bool) -> None:
         if self.is_closed:
             return
         if self.incarnation is None:
-            self._read_greeting(data)
-        elif is_handed_back:
+            self._read_handshake(data)
+        elif is_nack:
             self._fence(data)
         elif data.startswith(b">"):
             self.on_push(self, data)
         else:
             self.close("it has sent a reply too many")
 
-    def _read_greeting(self, reply: bytes) -> None:
+    def _read_handshake(self, reply: bytes) -> None:
+        """Take the next reply of the handshake: to the proof of membership, AUTH, PLAIN-ENTRY or -LINK."""
         error = reply[1:] if reply.startswith(b"-") else b""
         if (proof := self._login.proof).is_pending:
             answer = proof.receive(reply)
             if proof.failure in (DIFFERENT, UNPROVED):  # the member may have another address by now
                 self._end(self._unreachable(proof.failure))
             elif proof.failure:
-                self._end(self._explain(error))
+                self._end(self._handshake_refusal(error))
             else:
                 self.write(answer)
         elif self._login.awaited_replies:
             self._login.take_reply(printable(error))
             if self._login.refusal:
-                self._end(self._explain(error))
+                self._end(self._handshake_refusal(error))
         elif not self._is_introduced and reply.startswith((b"+OK", b"-ERR unknown command")):
             self._is_introduced = True
         elif error:
-            self._end(self._explain(error))
+            self._end(self._handshake_refusal(error))
         elif (accepted := _ACCEPTED.fullmatch(reply)) is None:
-            self._end(self._refused_for_good(_OTHER_SERVER))
+            self._end(self._permanent_refusal(_OTHER_SERVER))
         else:
             self._begin(*accepted.groups())
 
     def _begin(self, run_id: bytes, full_syncs: bytes, client_id: bytes) -> None:
+        """Complete the handshake, and write the queued requests whose clients are still there."""
         self.stop_timer(self.note_delay)
         for request in list(self.requests):
             if request.client is not None:
@@ -210,9 +224,9 @@ class Link(LinkPipeline):
             for request in self.requests:
                 self.write(request.data)
 
-    def _explain(self, error: bytes) -> Refusal:
-        """The client must not take the error for one about itself."""
-        if error.startswith(_PASSING):
+    def _handshake_refusal(self, error: bytes) -> Refusal:
+        """Reword an error of the handshake, so that a client does not take it for one about itself."""
+        if error.startswith(_TRANSIENT):
             return self._unreachable(printable(error))
         if error.startswith(b"ERR unknown command"):
             problem = _OTHER_SERVER
@@ -220,46 +234,56 @@ class Link(LinkPipeline):
             problem = f"{DENIED}: {printable(error)}"
         else:
             problem = f"refuses this node's link: {printable(error)}"
-        return self._refused_for_good(problem)
+        return self._permanent_refusal(problem)
 
-    def _refused_for_good(self, problem: str) -> Refusal:
+    def _permanent_refusal(self, problem: str) -> Refusal:
         return Refusal(f"ERR {address_of(self.node)} {problem}".encode(), is_final=True)
 
     def _unreachable(self, reason: str) -> Refusal:
         return Refusal(f"CLUSTERDOWN {address_of(self.node)} is unreachable: {reason}".encode())
 
     def _fence(self, replies: bytes) -> None:
-        """The first request has not run, and the other node skips those behind it."""
+        """Answer a NACK with the fence, and return all requests to their clients for a retry.
+
+        The first request has not run, and the other node skips those behind it.
+        """
         *earlier, line = split_values(replies)
-        node_id, _, error = line.rstrip().removeprefix(HANDED_BACK).partition(b" ")
+        node_id, _, error = line.rstrip().removeprefix(NACK).partition(b" ")
         assert self._context.cluster is not None
         node = self._context.cluster.view.nodes.get(node_id.decode("latin-1"))
         self.write(_FENCE)
         self.scripts.clear()
         if self.requests:
-            self.requests.extendleft(reversed(take_apart(self.requests.popleft(), earlier)))
+            self.requests.extendleft(reversed(split_by_slot(self.requests.popleft(), earlier)))
         refused = self.requests[0] if self.requests else None  # its client may have gone
         skipped = Refusal(error, is_skipped=True)
         if error == HELD and node is None:
-            refused, skipped = None, BACKLOG
+            refused = None
+            skipped = BACKLOG
         for request in self._take_requests():
             refusal = Refusal(error, node) if request is refused else skipped
-            cast(Sender, request.client).take_back(request, refusal)
+            cast(Sender, request.client).request_refused(request, refusal)
 
     def _take_requests(self) -> Iterator[Request]:
-        """Those that a client still waits for. It may end because of an earlier one."""
-        requests = [part for request in self.requests for part in take_apart(request, [])]
+        """Empty the queue, and yield the requests that still have a client.
+
+        This is lazy, because one request's refusal may disconnect the client of the next.
+        """
+        requests = [part for request in self.requests for part in split_by_slot(request, [])]
         self.requests.clear()
         return (request for request in requests if request.client is not None)
 
     def close(self, reason: str, *, in_order: bool = False) -> None:
-        """`in_order` tells the other node that the client has received all replies. See `pop_log.py`."""
+        """Close the link. Reads in flight are retried, and the clients of writes are disconnected.
+
+        `in_order` tells the other node that the client has received all replies. See `pop_log.py`.
+        """
         if self.is_closed:
             return
         if self.incarnation is not None:
             for request in list(self.requests):
                 if request.may_write and request.client is not None:
-                    cast(Sender, request.client).lose_track(f"{address_of(self.node)}: {reason}")
+                    cast(Sender, request.client).outcome_unknown(f"{address_of(self.node)}: {reason}")
         self._end(self._unreachable(reason), in_order=in_order)
 
     def _end(self, refusal: Refusal, *, in_order: bool = False) -> None:
@@ -270,4 +294,4 @@ class Link(LinkPipeline):
         self._context.effects.append(ClosePlainLink(self.session, in_order))
         self.on_close(self)
         for request in self._take_requests():
-            cast(Sender, request.client).take_back(request, refusal)
+            cast(Sender, request.client).request_refused(request, refusal)

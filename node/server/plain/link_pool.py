@@ -1,4 +1,4 @@
-"""Opens, shares and closes the links of an entry."""
+"""Opens, shares and closes the links of a proxy."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ class LinkSet:
     """At most one link to each primary, all with one identity."""
 
     def __init__(self, identity: Identity, *, is_shared: bool = False) -> None:
-        self.identity, self.is_shared = identity, is_shared
+        self.identity = identity
+        self.is_shared = is_shared
         self.by_node: dict[Node, Link] = {}
         self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
         self.on_close: Callable[[Link], None] = lambda link: None
@@ -28,7 +29,8 @@ class LinkSet:
 
 class LinkPool:
     def __init__(self, context: ServerContext, default_user: User) -> None:
-        self._context, self._default_user = context, default_user
+        self._context = context
+        self._default_user = default_user
         self.links: dict[Link, LinkSet] = {}
         self._shared: dict[Identity, LinkSet] = {}
         self._incarnations: dict[Node, Incarnation] = {}
@@ -40,29 +42,35 @@ class LinkPool:
         return self._shared[identity]
 
     def link_to(self, node: Node, links: LinkSet) -> Link:
+        """Return the set's link to a node, and open it if there is none."""
         if (link := links.by_node.get(node)) is None:
             context = self._context
             session = LinkSession(context, self._default_user)
             link = links.by_node[node] = Link(context, session, node, links.identity, self._incarnation_of)
-            link.on_push, link.on_close = links.on_push, partial(self._forget, links)
+            link.on_push = links.on_push
+            link.on_close = partial(self._forget, links)
             self.links[link] = links
             context.effects.append(OpenPlainLink(session, *link.address))
         return link
 
     def unblock(self, link: Link) -> None:
-        """End a link's wait with an error. That needs a link with all permissions, and may get lost.
+        """Ask a primary to end the blocking command on `link` with an error. The request may get lost.
 
-        It takes all that are open, so that it gets ahead of the next push on any of them.
+        It needs a link with all permissions. It takes all such links that are open, so that it gets ahead of
+        the next push on any of them.
         """
-        able = [links for links in self._shared.values() if links.identity.user[1:] == _UNRESTRICTED.user[1:]]
-        for links in [each for each in able if link.node in each.by_node] or [self.shared(_UNRESTRICTED)]:
-            self.link_to(link.node, links).send_aside(b"PLAIN-UNBLOCK", *link.remote_id, b"ERROR")
+        all_rules = _UNRESTRICTED.user[1:]
+        unrestricted = [links for links in self._shared.values() if links.identity.user[1:] == all_rules]
+        connected = [links for links in unrestricted if link.node in links.by_node]
+        for links in connected or [self.shared(_UNRESTRICTED)]:
+            self.link_to(link.node, links).send_internal(b"PLAIN-UNBLOCK", *link.remote_id, b"ERROR")
 
     def _forget(self, links: LinkSet, link: Link) -> None:
         del self.links[link], links.by_node[link.node]
         links.on_close(link)
 
     def _incarnation_of(self, node: Node, dataset: bytes) -> Incarnation:
+        """Return a node's current incarnation. A new `dataset` ends the previous one."""
         incarnation = self._incarnations.get(node)
         if incarnation is None or incarnation.dataset != dataset:
             if incarnation is not None:
@@ -71,7 +79,10 @@ class LinkPool:
         return incarnation
 
     def follow_cluster(self) -> None:
-        """A primary that has only stepped down keeps its links, because it still has to answer them."""
+        """Close the links to failed, removed or moved nodes, and end the incarnations of former primaries.
+
+        A primary that has only stepped down keeps its links, because it still has to answer them.
+        """
         cluster = self._context.cluster
         if cluster is None:
             return
@@ -91,6 +102,7 @@ class LinkPool:
                 link.incarnation = self._incarnation_of(link.node, link.incarnation.dataset)
 
     def sweep(self) -> None:
+        """Close the shared links that have been idle since the last sweep."""
         now_ms = self._context.keyspace.steady_ms
         if now_ms < self._next_sweep_ms:
             return

@@ -33,28 +33,33 @@ def array(values: list[bytes]) -> bytes:
 
 
 def pairs(reply: bytes) -> list[tuple[bytes, bytes]]:
-    """Those of a map, or of the flat array that stands for one."""
+    """Return the keys and values of a map, or of the flat array that stands for one."""
     values = elements(reply)
     return list(zip(values[::2], values[1::2], strict=True))
 
 
-def like(model: bytes, items: list[tuple[bytes, bytes]]) -> bytes:
+def map_like(model: bytes, items: list[tuple[bytes, bytes]]) -> bytes:
     """The reverse of `pairs`, with the type of `model`."""
     values = [value for pair in items for value in pair]
     return b"".join([b"%%%d\r\n" % len(items), *values]) if model.startswith(b"%") else array(values)
 
 
-def prose(reply: bytes) -> bytes:
+def verbatim_text(reply: bytes) -> bytes:
     """The text of a verbatim string, or of the bulk string that stands for one."""
     return text(reply)[len(b"txt:") if reply.startswith(b"=") else 0 :]
 
 
-def prose_like(model: bytes, content: bytes) -> bytes:
+def verbatim_like(model: bytes, content: bytes) -> bytes:
+    """Encode a text as a verbatim string if `model` is one, or else as a bulk string."""
     return encode(Verbatim(content), 3 if model.startswith(b"=") else 2)
 
 
 def unless_failed(merge: Merge, *, is_write: bool) -> Merge:
-    """A shard's own error would say that a write has done nothing, and a client might send it again."""
+    """Wrap a merge, so that an error of any shard becomes the reply.
+
+    A partial write gets an error that says so. A shard's own error would say that a write has done nothing,
+    and a client might send it again.
+    """
 
     def checked(replies: list[bytes]) -> bytes:
         errors = list(filter(is_error, replies))
@@ -73,7 +78,9 @@ def _integers(combine: Callable[[list[int]], int]) -> Merge:
     return lambda replies: b":%d\r\n" % combine([int(reply[1:]) for reply in replies])
 
 
-total, least, most = _integers(sum), _integers(min), _integers(max)
+total = _integers(sum)
+least = _integers(min)
+most = _integers(max)
 
 
 def least_of_each(replies: list[bytes]) -> bytes:
@@ -91,5 +98,5 @@ def any_value(rng: Random, replies: list[bytes]) -> bytes:
 
 
 def best(replies: list[bytes]) -> bytes:
-    """The longest success. If a kill has none, why the shard with the script has refused."""
+    """Return the longest success. Among errors avoid NOTBUSY, so SCRIPT KILL reports on the busy shard."""
     return min(replies, key=lambda reply: (is_error(reply), reply.startswith(b"-NOTBUSY"), -len(reply)))

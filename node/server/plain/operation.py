@@ -1,4 +1,4 @@
-"""What an entry does for one command, if that is more than to pass on one request and its reply."""
+"""What a proxy does for one command, if that is more than to pass on one request and its reply."""
 
 from __future__ import annotations
 
@@ -19,26 +19,28 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Timeout:
-    """That of a blocking command. It also runs while the command waits for a primary."""
+    """The timeout of a blocking command. It also runs while the command waits for a primary."""
 
     ends_ms: int | None
-    with_rest: Callable[[int], bytes]
+    with_timeout: Callable[[int], bytes]
     """The command with this many milliseconds as its timeout."""
 
 
 @dataclass(slots=True, eq=False)
 class Operation:
+    """The requests for one command, and how their replies become the client's."""
+
     requests: list[Request]
     merge: Merge = b"".join
     links: LinkSet | None = None
-    """By default, those that the client's other commands take."""
+    """The links for its requests. None stands for the client's default links."""
     scripts: Sequence[bytes] = ()
     """The digests of the scripts that it calls."""
     timeout: Timeout | None = None
     may_block: bool = False
     """Whether it may wait for ever, so that it has to end with its client's input."""
     fallback: bytes | None = None
-    """If set, a request is of no use on any other link, and gets this reply if it comes back."""
+    """If set, a request is of no use on any other link, and gets this reply if it is refused."""
     is_pushed: bool = False
     """Whether CLIENT REPLY does not suppress its reply."""
     is_silent: bool = False
@@ -50,21 +52,22 @@ class Operation:
 
 
 def timeout_for(session: Session, entry: CommandEntry, argv: Arguments, sent_ms: int) -> Timeout | None:
-    """None if the command will not block."""
+    """Return the timeout of a command that was sent at `sent_ms`, or None if it will not block."""
     try:
         timeout_ms = timeout_of(entry, argv, session.now_ms)
     except CommandError:  # the primary reports it
         return None
     if timeout_ms is None:
         return None
-    return Timeout(sent_ms + timeout_ms if timeout_ms else None, partial(with_rest, entry, argv))
+    return Timeout(sent_ms + timeout_ms if timeout_ms else None, partial(with_timeout, entry, argv))
 
 
-def with_rest(entry: CommandEntry, argv: Arguments, rest_ms: int) -> bytes:
+def with_timeout(entry: CommandEntry, argv: Arguments, timeout_ms: int) -> bytes:
+    """Encode a blocking command with another timeout."""
     argv = list(argv)
     if entry.spec.group == "stream":
         streams = entry.spec.routed_positions(argv)[0] - 1
-        argv[streams:streams] = [b"BLOCK", b"%d" % rest_ms]  # the last one counts
+        argv[streams:streams] = [b"BLOCK", b"%d" % timeout_ms]  # the last one counts
     else:
-        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (rest_ms / 1000)
+        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (timeout_ms / 1000)
     return encode_command(argv)

@@ -6,13 +6,13 @@ from shoal.node.server.state.session import Session
 
 
 def send_bytes(session: Session, data: bytes) -> bool:
-    """Returns whether this has run Python code."""
+    """Queue output for a client. Returns whether this has run Python code."""
     session.send_bytes(data)
     return True
 
 
 def send_unchecked(session: Session, outgoing: list[Session], data: bytes) -> None:
-    """For a connection without limits."""
+    """Queue output for a connection that has no output limits."""
     if not session.out:
         outgoing.append(session)
     session.out.append(data)

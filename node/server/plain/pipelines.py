@@ -1,8 +1,8 @@
 # cython: annotation_typing=False
-"""The way of every forwarded command: into two queues, and out of both when its reply has come.
+"""Matches replies to requests. Each request is in two queues, its client's and its link's.
 
 A link answers in the order of its requests, and a client needs the replies in the order of its own. Replies
-are never decoded. `link.py` and `client.py` add all that is rare.
+are never decoded. `link.py` and `client.py` add the rare cases.
 
 A compiled node builds this file with the C types in `native/`. It names a method by its class, because
 otherwise each call would look for an override.
@@ -24,7 +24,7 @@ MAX_REPLY_BYTES = 32 * 1024 * 1024
 """A shared link is read even if a client is not. So one that gets large replies may have fewer requests."""
 
 _LF, _MINUS, _ZERO, _NINE = b"\n-09"
-_BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _HANDED_BACK = b"$=*~>%|?"
+_BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _NACK = b"$=*~>%|?"
 _MAX_LENGTH = 1 << 48
 
 
@@ -34,8 +34,10 @@ class Framer:
     def __init__(self) -> None:
         self.missing = 0
         """How many values have yet to begin. Set it before the first byte."""
-        self.is_handed_back = False
-        self._kind = self._number = self._bulk_left = 0
+        self.is_nack = False
+        self._kind = 0
+        self._number = 0
+        self._bulk_left = 0
 
     def find_end(self, data: bytes, at: int) -> int:
         """Read on from `at`. Returns the position after the last value, or -1 if it needs more bytes."""
@@ -49,7 +51,8 @@ class Framer:
                 byte = data[at]
                 at += 1
                 if not self._kind:
-                    self._kind, self._number = byte, 0
+                    self._kind = byte
+                    self._number = 0
                 elif byte == _LF:
                     self._end_line()
                 elif byte == _MINUS:
@@ -61,10 +64,13 @@ class Framer:
         return -1
 
     def _end_line(self) -> None:
-        kind, self._kind = self._kind, 0
+        """Account for a complete RESP line: it is one value, and may announce a payload or more values."""
+        kind = self._kind
+        self._kind = 0
         self.missing -= 1
-        if kind == _HANDED_BACK:
-            self.missing, self.is_handed_back = 0, True
+        if kind == _NACK:
+            self.missing = 0
+            self.is_nack = True
         elif self._number < 0:  # a null of RESP2
             pass
         elif kind == _BULK or kind == _VERBATIM:  # noqa: SIM109  (a tuple would not be compiled)
@@ -78,8 +84,9 @@ class Framer:
 
 
 def split_values(data: bytes, at: int = 0) -> list[bytes]:
-    """The whole values that follow each other from `at` on."""
-    framer, values = Framer(), []
+    """Split `data`, from `at` on, into complete RESP values."""
+    framer = Framer()
+    values = []
     while at < len(data):
         framer.missing = 1
         end = framer.find_end(data, at)
@@ -107,7 +114,10 @@ class Request:
     )
 
     def __init__(self, data: bytes, slot: int, may_write: bool, count: int = 1) -> None:
-        self.data, self.slot, self.may_write, self.count = data, slot, may_write, count
+        self.data = data
+        self.slot = slot
+        self.may_write = may_write
+        self.count = count
         self.client: ClientPipeline | None = None
         """None if nobody needs the reply."""
         self.operation: object = None
@@ -117,7 +127,7 @@ class Request:
         self.key_position = 0
         """If its commands are for several slots: where each has its first key. See `splitting.py`."""
         self.sent_ms: int | None = None
-        """For a blocking command of the compiled loop, until something needs its operation."""
+        """When the compiled loop has sent this blocking command. None once it has an operation."""
         self.link: LinkPipeline | None = None
         self.reply: bytes | None = None
         """The replies of all `count` commands."""
@@ -129,26 +139,27 @@ class ClientPipeline:
     def __init__(self, session: Session) -> None:
         self.session = session
         self.requests: deque[Request] = deque()
-        self._append, self._take_first = self.requests.append, self.requests.popleft
+        self._append = self.requests.append
+        self._take_first = self.requests.popleft
         self.request_bytes = 0
         self.window = FIRST_WINDOW
         """The most requests that it may have now."""
         self.in_flight = 0
-        """How many of them a link has."""
+        """How many of its requests await a reply on a link."""
         self.is_paused = False
         """Whether further commands wait until there is no request."""
         self.written: set[object] = set()
         """The incarnations in which it has written."""
 
         self.only_slot = -1
-        """That of its requests, if they have no keys. No other command may overlap with them."""
-        # For the compiled loop
+        """The slot of its requests if they have no keys, or -1. Other commands must not overlap them."""
+        # For the fast path of the compiled loop
         self.links: dict[object, LinkPipeline] | None = None
-        """By primary. None if the client is in a state that only Python knows."""
+        """The default links, by primary. None while the fast path is disabled."""
         self.home_slot = -1
-        """That of its database, if it is a whole one."""
-        self.waiting_links: dict[object, LinkPipeline] | None = None
-        """`links` for a blocking command."""
+        """The slot that routes its database if that lives on one shard, or -1."""
+        self.blocking_links: dict[object, LinkPipeline] | None = None
+        """The dedicated links, by primary. None if the fast path must not use them."""
 
     def is_full(self) -> bool:
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
@@ -160,7 +171,8 @@ class ClientPipeline:
 
     def pass_replies(self) -> bool:
         """Send the replies that no earlier one holds back. Returns whether that has run Python code."""
-        requests, has_called = self.requests, False
+        requests = self.requests
+        ran_python = False
         while requests:
             request = requests[0]
             if request.reply is None:
@@ -170,23 +182,23 @@ class ClientPipeline:
             if request.operation is None:
                 reply = request.reply if request.finish is None else request.finish(request)
                 if reply is not None:
-                    has_called |= output.send_bytes(self.session, reply)
+                    ran_python |= output.send_bytes(self.session, reply)
             else:
-                has_called = True
+                ran_python = True
                 self.part_answered(request)
         if not requests:
             self.only_slot = -1
         if self.is_paused and not self.in_flight:
-            has_called = True
-            self.fell_quiet()
-        return has_called
+            ran_python = True
+            self.drained()
+        return ran_python
 
     # `PlainClient` has these two. A compiled class cannot declare them abstract.
 
     def part_answered(self, request: Request) -> None:
         raise NotImplementedError
 
-    def fell_quiet(self) -> None:
+    def drained(self) -> None:
         raise NotImplementedError
 
 
@@ -194,20 +206,24 @@ class LinkPipeline:
     """The requests that one connection has to answer."""
 
     def __init__(self, session: Session, outgoing: list[Session]) -> None:
-        self.session, self._outgoing = session, outgoing
+        self.session = session
+        self._outgoing = outgoing
         self.requests: deque[Request] = deque()
-        self._append, self._take_first = self.requests.append, self.requests.popleft
+        self._append = self.requests.append
+        self._take_first = self.requests.popleft
         self.incarnation: object = None
         """Set once the other node has accepted the link. Until then, no request leaves."""
         self.was_used = True
         self._framer = Framer()
         self._pieces: list[bytes] = []
         """The start of a reply."""
-        self._is_asked = False
+        self._is_reply = False
         """Whether that is the reply to the first request."""
 
     def send(self, request: Request) -> None:
-        request.link, self.was_used = self, True
+        """Queue a request. It is written at once, or when the handshake is complete."""
+        request.link = self
+        self.was_used = True
         self._append(request)
         if request.client is not None:
             request.client.in_flight += 1
@@ -218,32 +234,40 @@ class LinkPipeline:
         output.send_unchecked(self.session, self._outgoing, data)
 
     def receive(self, data: bytes) -> bool:
-        """Returns whether this has run Python code."""
-        framer, pieces, at, has_called = self._framer, self._pieces, 0, False
+        """Match the link's input to its requests. Returns whether this has run Python code."""
+        framer = self._framer
+        pieces = self._pieces
+        at = 0
+        ran_python = False
         while at < len(data):
             if not pieces:
-                self._is_asked = self.incarnation is not None and len(self.requests) > 0 and data[at] != _PUSH
+                self._is_reply = self.incarnation is not None and len(self.requests) > 0 and data[at] != _PUSH
                 framer.missing = 1
-                if self._is_asked:
+                if self._is_reply:
                     request = self.requests[0]
                     framer.missing = request.count
             end = framer.find_end(data, at)
             if end < 0:
                 pieces.append(data[at:])
                 break
-            reply, at = data[at:end], end
+            reply = data[at:end]
+            at = end
             if pieces:
                 reply = b"".join([*pieces, reply])
                 pieces.clear()
-            if self._is_asked and not framer.is_handed_back and self.requests:
-                has_called |= self._answer(self._take_first(), reply)
+            if self._is_reply and not framer.is_nack and self.requests:
+                ran_python |= self._answer(self._take_first(), reply)
             else:
-                has_called, is_handed_back, framer.is_handed_back = True, framer.is_handed_back, False
-                self.received_other(reply, is_handed_back)
-        return has_called
+                ran_python = True
+                is_nack = framer.is_nack
+                framer.is_nack = False
+                self.received_other(reply, is_nack)
+        return ran_python
 
     def _answer(self, request: Request, reply: bytes) -> bool:
-        client, request.reply = request.client, reply
+        """Give a request its reply, and adapt its client's window. Returns whether Python code has run."""
+        client = request.client
+        request.reply = reply
         if client is None:
             return False
         client.in_flight -= 1
@@ -254,6 +278,6 @@ class LinkPipeline:
             client.written.add(self.incarnation)
         return ClientPipeline.pass_replies(client)
 
-    def received_other(self, data: bytes, is_handed_back: bool) -> None:
-        """`Link` has this. A compiled class cannot declare it abstract."""
+    def received_other(self, data: bytes, is_nack: bool) -> None:
+        """Handle a push, a NACK or a reply of the handshake. A compiled class cannot declare it abstract."""
         raise NotImplementedError

@@ -1,6 +1,6 @@
 """Takes the place of the `Dispatcher` for the clients of a plain port.
 
-It checks the gates that are `on_entry`: those of the client's login, permissions and state. The others are
+It checks the gates that are `on_proxy`: those of the client's login, permissions and state. The others are
 checked by the primary that runs the command.
 """
 
@@ -23,17 +23,17 @@ from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import NO_EFFECT
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.gate_checks import GateChecks
-from shoal.node.server.plain import destinations, merges, tracking, transactions, waiting
+from shoal.node.server.plain import blocking_commands, command_traits, merges, tracking, transactions
 from shoal.node.server.plain.all_slots import operation_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.gathering import Gathering, count_shard_subscribers
 from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.merges import Merge
-from shoal.node.server.plain.monitoring import Monitor
+from shoal.node.server.plain.monitor import Monitor
+from shoal.node.server.plain.node_commands import NodeCommands, count_shard_subscribers
 from shoal.node.server.plain.operation import Operation, timeout_for
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
@@ -44,12 +44,14 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.pop_log import POPS
 
-_Way = Callable[[PlainClient, CommandEntry, Arguments], None]
+_Handler = Callable[[PlainClient, CommandEntry, Arguments], None]
 _KINDS = {kind.value.upper().decode(): kind for kind in Kind}
 _NO_ELEMENT = (b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n")
 
 
 class PlainPort:
+    """Checks each command of a plain client, and passes it to the handler that forwards or runs it."""
+
     def __init__(
         self,
         context: ServerContext,
@@ -60,55 +62,58 @@ class PlainPort:
         blocked: BlockedClients,
         pubsub: PubSub,
     ) -> None:
-        self._context, self._dispatcher, self._checks = context, dispatcher, checks
-        self._runner, self._monitors = runner, runner.monitors
+        self._context = context
+        self._dispatcher = dispatcher
+        self._checks = checks
+        self._runner = runner
+        self._monitors = runner.monitors
         self.pubsub = pubsub
         """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
         self.forwarding = Forwarding(context, blocked, acl.default, dispatcher.table)
         self.forwarding.follow_cluster()
-        self.is_simple = destinations.is_simple
+        self.is_simple = command_traits.is_simple
         self._subscribers: dict[PlainClient, Subscriber] = {}
         self._monitoring: dict[PlainClient, Monitor] = {}
-        self.gathering = Gathering(self.forwarding, runner)
-        self._info = ClusterInfo(self.gathering.links[2])
-        self._ways: dict[CommandEntry, _Way] = {}
-        context.gates.on_entry_closed = self._leave_all_to_python
+        self.node_commands = NodeCommands(self.forwarding, runner)
+        self._info = ClusterInfo(self.node_commands.links[2])
+        self._handlers: dict[CommandEntry, _Handler] = {}
+        context.gates.on_proxy_gate_closed = self.forwarding.disable_fast_path
 
     def admit(self, session: Session) -> None:
+        """Make a new session a plain client, whose commands go to `execute`."""
         client = session.forwarding = PlainClient(self.forwarding, session)
         client.on_end = partial(self._end_subscriptions, client)
-        session.divert, session.skips_confirmation = self.execute, True
+        session.divert = self.execute
+        session.skips_confirmation = True
 
     def execute(self, session: Session, argv: Arguments) -> None:
+        """Start a command, or pause the client if its earlier requests must be answered first."""
         client = cast(PlainClient, session.forwarding)
         entry = self._dispatcher.table.look_up(argv)
         lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
         is_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
-        identity = client.new_identity()
+        identity = client.changed_identity()
         only_slot = -1 if entry is None or is_alone else _only_slot(client, entry, argv)
         may_join = not (is_alone or identity or client.is_full()) and only_slot == client.only_slot
         if client.requests and not may_join:
             client.pause(argv)
             return
         if identity is not None:
-            client.adopt(identity)
+            client.switch_links(identity)
             if session.closing:  # it was tracking on the old links
                 return
         if lacks_script and not session.must_authenticate:
-            self.gathering.find_script(client, argv[1], partial(self._start_after_wait, client, entry, argv))
+            self.node_commands.find_script(
+                client, argv[1], partial(self._start_after_wait, client, entry, argv)
+            )
         else:
             self._start(client, entry, argv)
         if is_alone:
             client.pause()
         elif client.requests:
             client.only_slot = only_slot
-        if client.links is None and not self._checks.entry_needs_python(session):
-            client.publish_state()
-
-    def _leave_all_to_python(self) -> None:
-        for session in self._context.sessions.values():
-            if session.forwarding is not None:
-                session.forwarding.session_changed()
+        if client.links is None and not self._checks.proxy_needs_python(session):
+            client.enable_fast_path()
 
     def _start_after_wait(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
         if not client.end_if_abandoned():
@@ -137,36 +142,38 @@ class PlainPort:
         """Whether a command may start before the earlier ones are answered, and later ones before it is."""
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             return True
-        if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_remembered_pop(entry):
+        if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_tracked_pop(entry):
             return False
-        if destinations.is_blocking(entry, argv) or destinations.needs_own_link(entry):
+        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_link(entry):
             return False
         return entry.names_keys or entry.spec.name == "PUBLISH"
 
-    def _is_remembered_pop(self, entry: CommandEntry) -> bool:
+    def _is_tracked_pop(self, entry: CommandEntry) -> bool:
         return self._context.config.at_least_once_pops and entry.spec.name in POPS
 
     def _refuse(
         self, client: PlainClient, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> None:
+        """Reply with an error. If that aborts a transaction, its watch ends too."""
         was_queuing = client.session.transaction is not None
         client.answer(encode(self._dispatcher.refuse(client.session, entry, argv, error), 2))
         if was_queuing and client.session.transaction is None:
             transactions.unwatch(client)
 
     def _check_and_start(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        session, name = client.session, entry.spec.name
-        if not self._checks.admits_on_entry(session, entry, argv):
+        session = client.session
+        name = entry.spec.name
+        if not self._checks.admits_on_proxy(session, entry, argv):
             return
         session.last_entry = entry
-        if entry not in self._ways:
-            self._ways[entry] = self._way_of(entry)
+        if entry not in self._handlers:
+            self._handlers[entry] = self._handler_for(entry)
         if session.transaction is not None and name not in RUN_INSIDE_MULTI:
             self._queue(client, entry, argv)
         else:
-            if self._monitors.sessions and self._ways[entry] not in (self._run_here, _refuse_always):
+            if self._monitors.sessions and self._handlers[entry] not in (self._run_here, _refuse_always):
                 self._show_to_monitors(session, entry, argv)
-            self._ways[entry](client, entry, argv)
+            self._handlers[entry](client, entry, argv)
 
     def _show_to_monitors(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
         transaction = session.transaction
@@ -175,15 +182,16 @@ class PlainPort:
                 self._monitors.feed_forwarded(session, *queued)
         self._monitors.feed_forwarded(session, entry, argv)
 
-    def _way_of(self, entry: CommandEntry) -> _Way:
-        by_name: dict[str, _Way] = {
+    def _handler_for(self, entry: CommandEntry) -> _Handler:
+        """Choose a command's handler by its name, or else by the `RunsOn` that it declares."""
+        by_name: dict[str, _Handler] = {
             "WATCH": transactions.watch,
             "EXEC": transactions.execute,
-            "WAIT": waiting.wait_for_copies,
-            "WAITAOF": waiting.wait_for_copies,
-            "CLIENT|UNBLOCK": self.gathering.unblock,
-            "CLIENT|LIST": self.gathering.ask_entries,
-            "CLIENT|KILL": self.gathering.ask_entries,
+            "WAIT": blocking_commands.wait_for_replicas,
+            "WAITAOF": blocking_commands.wait_for_replicas,
+            "CLIENT|UNBLOCK": self.node_commands.unblock,
+            "CLIENT|LIST": self.node_commands.list_or_kill_clients,
+            "CLIENT|KILL": self.node_commands.list_or_kill_clients,
             "PUBSUB|SHARDNUMSUB": count_shard_subscribers,
             "INFO": self._info.ask,
             "MONITOR": self._monitor,
@@ -194,25 +202,27 @@ class PlainPort:
             **dict.fromkeys(tracking.COMMANDS, tracking.forward),
             **dict.fromkeys(SUBSCRIPTIONS, self._change_subscriptions),
         }
-        by_place: dict[RunsOn, _Way] = {
+        by_place: dict[RunsOn, _Handler] = {
             RunsOn.ENTRY: self._run_here,
             RunsOn.ANY_NODE: self._run_here,
             RunsOn.ANY_SHARD: self._forward,
             RunsOn.ONLY_SHARD: self._ask_only_shard,
             RunsOn.ALL_SLOTS: self._ask_all_slots,
             RunsOn.DATABASE_SHARDS: self._ask_database,
-            RunsOn.WORKING_SHARDS: self.gathering.ask_nodes,
-            RunsOn.WORKING_NODES: self.gathering.ask_nodes,
+            RunsOn.WORKING_SHARDS: self.node_commands.ask_nodes,
+            RunsOn.WORKING_NODES: self.node_commands.ask_nodes,
             RunsOn.ALL_SHARDS: self._tell_all_shards,
             RunsOn.USUAL_PORT: _refuse_always,
             RunsOn.CLUSTER_PORT: _refuse_always,
         }
         return by_name.get(entry.spec.name) or by_place[entry.spec.runs_on or RunsOn.ANY_SHARD]
 
-    # --- on the entry ------------------------------------------------------------------------------
+    # --- on the proxy ------------------------------------------------------------------------------
 
     def _run_here(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        session, runner, name = client.session, self._runner, entry.spec.name
+        session = client.session
+        runner = self._runner
+        name = entry.spec.name
         if name in ("UNWATCH", "RESET") or (name == "DISCARD" and session.transaction is not None):
             transactions.unwatch(client)
         if name == "RESET":
@@ -226,10 +236,12 @@ class PlainPort:
             client.session_changed()
 
     def _queue(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        name, way = entry.spec.name, self._ways[entry]
-        if way is _refuse_always:
-            way(client, entry, argv)
-        if not destinations.may_be_queued(entry, is_whole=client.home_slot >= 0):
+        """Queue a command of a transaction on the proxy, or raise CommandError if it cannot be in one."""
+        name = entry.spec.name
+        handler = self._handlers[entry]
+        if handler is _refuse_always:
+            handler(client, entry, argv)
+        if not command_traits.may_be_queued(entry, is_whole=client.home_slot >= 0):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
@@ -237,7 +249,8 @@ class PlainPort:
     def _change_subscriptions(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         if client not in self._subscribers:
             self._subscribers[client] = Subscriber(client, self.pubsub)
-        subscriber, name = self._subscribers[client], entry.spec.name.removesuffix("SUBSCRIBE")
+        subscriber = self._subscribers[client]
+        name = entry.spec.name.removesuffix("SUBSCRIBE")
         change = subscriber.unsubscribe if name.endswith("UN") else subscriber.subscribe
         change(_KINDS[name.removesuffix("UN")], argv[1:])
 
@@ -253,12 +266,13 @@ class PlainPort:
     # --- on the primaries --------------------------------------------------------------------------
 
     def _forward(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Send a command to the owner of its keys. MGET and its kin are split by slot."""
         parts = Parts({client.home_slot: argv}) if client.home_slot >= 0 else parts_of(entry, argv)
         requests = [
             Request(
                 encode_command(part),
                 client.nearest_slot if slot == ANY_SLOT else slot,
-                destinations.may_write(entry),
+                command_traits.may_write(entry),
             )
             for slot, part in parts.by_slot.items()
         ]
@@ -267,17 +281,19 @@ class PlainPort:
         )
         operation.timeout = timeout_for(client.session, entry, argv, client.session.steady_ms)
         if entry.spec.name == "XREAD":
-            waiting.fix_stream_ids(operation, client.session, entry, argv)
-        if self._is_remembered_pop(entry):  # the end of its link must return the element
-            operation.links, operation.merge = client.own, partial(_end_pop, client, requests[0])
+            blocking_commands.pin_stream_ids(operation, client.session, entry, argv)
+        if self._is_tracked_pop(entry):  # the end of its link must return the element
+            operation.links = client.dedicated_links
+            operation.merge = partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
         is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         operation.may_block = operation.timeout is not None or is_blocking_plug_in
-        if destinations.is_blocking(entry, argv) or destinations.needs_own_link(entry):
-            operation.links = client.own
+        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_link(entry):
+            operation.links = client.dedicated_links
         client.start(operation)
 
     def _ask_only_shard(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Forward a command that needs all keys of the database on one shard."""
         if len(client.slot_of_each_shard) > 1:
             raise CommandError(
                 f"ERR '{entry.spec.full_name}' would cover only one shard of database 0."
@@ -289,24 +305,29 @@ class PlainPort:
         if client.session.db.index:
             self._forward(client, entry, argv)
         else:
-            routes, merge = self.forwarding.routes, merge_of(entry, argv, self._context.rng)
+            routes = self.forwarding.routes
+            merge = merge_of(entry, argv, self._context.rng)
             client.start(operation_for_all_slots(routes, argv, merge, is_write=entry.is_write))
 
     def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        way = self._forward if client.home_slot >= 0 else self.gathering.ask_database
-        way(client, entry, argv)
+        handler = self._forward if client.home_slot >= 0 else self.node_commands.ask_database
+        handler(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Send a command to every primary. With shared state, a change of functions needs only one."""
         slots = self.forwarding.routes.slot_of_each_shard
-        if destinations.changes_functions(entry) and self._context.gates.shares_state:
+        if command_traits.changes_functions(entry) and self._context.gates.shares_state:
             slots = [client.nearest_slot]
         _send_to_each(client, slots, entry, argv, merge_of(entry, argv, self._context.rng))
 
     def _flush_scripts(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        self.gathering.forget_scripts(client, argv, partial(self._tell_all_shards, client, entry, argv))
+        self.node_commands.forget_scripts(client, argv, partial(self._tell_all_shards, client, entry, argv))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        """A directive that has no effect is not worth a shared record, or an error."""
+        """Run CONFIG SET here if shared state spreads it, or else on all primaries.
+
+        A directive that has no effect is not worth a shared record, or an error.
+        """
         known = [DIRECTIVES.get(name.decode("latin-1").lower()) for name in argv[2::2]]
         effective = [each for each in known if each is not None and not each.caveat.startswith(NO_EFFECT)]
         for directive in effective:
@@ -314,12 +335,15 @@ class PlainPort:
                 raise CommandError(
                     f"ERR '{directive.name}' belongs to one node. Set it on that node's usual port."
                 )
-        way = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
-        way(client, entry, argv)
+        handler = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
+        handler(client, entry, argv)
 
 
 def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int:
-    """In a spread database, commands without keys overlap only with each other."""
+    """Return the `ClientPipeline.only_slot` that a command needs.
+
+    In a spread database, commands without keys overlap only with each other.
+    """
     if client.home_slot >= 0 or client.session.transaction is not None:
         return -1
     has_keys = entry.names_keys and not (entry.script_at and argv[2:3] == [b"0"])
@@ -327,6 +351,7 @@ def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int
 
 
 def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
+    """Record whether a pop of `at-least-once-pops` needs a receipt, and return its reply."""
     has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
     client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
     return replies[0]
@@ -335,23 +360,25 @@ def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> byt
 def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
-    data, links = encode_command(argv), client.own if destinations.needs_own_link(entry) else None
+    data = encode_command(argv)
+    links = client.dedicated_links if command_traits.needs_dedicated_link(entry) else None
     client.start(
-        Operation([Request(data, slot, destinations.may_write(entry)) for slot in slots], merge, links)
+        Operation([Request(data, slot, command_traits.may_write(entry)) for slot in slots], merge, links)
     )
 
 
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     merge = merges.unless_failed(merges.first, is_write=True)
     operation = operation_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
-    operation.links = client.own
+    operation.links = client.dedicated_links
     client.start(operation)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """Send SCAN to the database's primary, or in database 0 to the owner of the slot in its cursor."""
     slot = client.home_slot if client.home_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
     client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
 
 
 def _refuse_always(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    raise CommandError(cast(str, destinations.refusal_of(entry)))
+    raise CommandError(cast(str, command_traits.refusal_of(entry)))

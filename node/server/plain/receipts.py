@@ -1,9 +1,9 @@
 """`at-least-once-pops` for a plain client: tells the primaries which of its pops it has received.
 
 How it arises: a primary takes a client's next input as the receipt of a pop (`writes/pop_log.py`).
-Why it matters: input on a link proves nothing. The entry may have held that command back, while the reply has
+Why it matters: input on a link proves nothing. The proxy may have held that command back, while the reply has
 yet to reach the client. And the client's next command may go to another shard.
-The rule: the entry applies that rule to its client, and then sends `PLAIN-RECEIVED` on the links concerned.
+The rule: the proxy applies that rule to its client, and then sends `PLAIN-RECEIVED` on the links concerned.
 It names how many later pops are still open, so that a receipt can be skipped without harm.
 """
 
@@ -25,11 +25,11 @@ class Receipts:
         self._is_popping = False
 
     def pop_begins(self) -> None:
-        """Until it ends, nobody knows whether it is an open one."""
+        """Hold back receipts during a pop, because the number of unacknowledged pops is unknown then."""
         self._is_popping = True
 
     def pop_ends(self, link: Link | None) -> None:
-        """Call this before the reply is sent. `link` is None if it has no element."""
+        """Record a pop's outcome, before its reply is sent. `link` is None if it has found no element."""
         self._is_popping = False
         if link is not None:
             self._open.append(link)
@@ -38,7 +38,7 @@ class Receipts:
         self._send()
 
     def received(self, count: int) -> None:
-        """The client has the replies of this many more pops."""
+        """Acknowledge the oldest `count` pops, whose replies the client has received."""
         for _ in range(count):
             link = self._open.popleft()
             self._open_on[link] -= 1
@@ -48,7 +48,7 @@ class Receipts:
 
     def _send(self) -> None:
         for link in self._due:
-            link.send_aside(b"PLAIN-RECEIVED", b"%d" % self._open_on[link])
+            link.send_internal(b"PLAIN-RECEIVED", b"%d" % self._open_on[link])
             if not self._open_on[link]:
                 del self._open_on[link]
         self._due.clear()

@@ -1,4 +1,4 @@
-"""Which primary an entry asks for a slot. The primary decides by itself whether it is the right one."""
+"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from shoal.node.server.state.context import ServerContext
 
 
 def first_slot(slots: int) -> int:
+    """Return the lowest slot of a bit set."""
     return (slots & -slots).bit_length() - 1
 
 
@@ -19,11 +20,11 @@ class Routes:
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self.owners: list[Node | None] = [None] * SLOT_COUNT
-        """None if the slot has no working primary. The compiled loop holds this very list."""
+        """Each slot's primary, or None if it has no working one. The compiled loop holds this very list."""
         self.slot_of_each_shard = [0]
-        """Also of those that have failed, because a command for all shards must not leave them out."""
+        """One slot of each shard, also of a failed one: a command for all shards must not leave it out."""
         self.nearest_slot = 0
-        """For a command that any shard can run: one of this node's shard, if that works."""
+        """A slot for commands that any shard can run. It belongs to this node's shard, if that works."""
         self.is_single_shard = False
         """If so, database 0 is whole too."""
         self._primaries: list[tuple[Node, int, bool]] = []
@@ -34,7 +35,7 @@ class Routes:
         return [part for part in (*parts, slots - sum(parts)) if part]
 
     def update(self) -> bool:
-        """Returns whether any route has changed."""
+        """Copy the slots' owners from the cluster view. Returns whether any route has changed."""
         cluster = self._context.cluster
         if cluster is None:
             return False
@@ -48,7 +49,8 @@ class Routes:
         primaries = [(node, node.slot_bits, node.is_failing) for node in nodes]
         if (primaries, nearest_slot) == (self._primaries, self.nearest_slot):
             return False
-        self._primaries, self.nearest_slot = primaries, nearest_slot
+        self._primaries = primaries
+        self.nearest_slot = nearest_slot
         self.slot_of_each_shard = sorted(first_slot(node.slot_bits) for node in nodes) or [0]
         self.owners[:] = [None] * SLOT_COUNT
         for node in nodes:

@@ -23,6 +23,8 @@ _MERGES = {"response_policy:agg_sum": merges.total, "response_policy:all_succeed
 
 
 class Parts(NamedTuple):
+    """A command's parts for each slot, and how to merge their replies."""
+
     by_slot: dict[int, Arguments]
     """ANY_SLOT for a command without keys."""
     merge: Merge = merges.first
@@ -34,7 +36,7 @@ def may_split(entry: CommandEntry) -> bool:
 
 
 def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
-    """Raises CommandError if the command has to be atomic across slots."""
+    """Split a command by slot. Raises CommandError if it has to be atomic across slots."""
     slot = entry.slot(argv) if entry.names_keys else ANY_SLOT
     if slot != SEVERAL_SLOTS:
         return Parts({slot: argv})
@@ -61,20 +63,24 @@ def _in_order_of_keys(positions: list[int], replies: list[bytes]) -> bytes:
     return merges.array([value for _, value in sorted(zip(positions, values, strict=True))])
 
 
-def take_apart(request: Request, replies: list[bytes]) -> list[Request]:
-    """Replace a request that has come back with one for each slot. Returns those that have not run.
+def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
+    """Replace a refused request with one for each slot. Returns those that have not run.
 
     The compiled loop sends all parts for a shard as one request. Their slots may have several owners by now,
     and the primary has run as many of them as there are `replies`.
     """
-    client, link = request.client, request.link
+    client = request.client
+    link = request.link
     if not request.key_position or client is None or link is None:
         return [request]
     parts = []
     for command, reply in zip_longest(split_values(request.data), replies):
         key = merges.text(merges.elements(command)[request.key_position])
         part = Request(command, key_slot(key), request.may_write)
-        part.client, part.link, part.finish, part.reply = client, link, request.finish, reply
+        part.client = client
+        part.link = link
+        part.finish = request.finish
+        part.reply = reply
         parts.append(part)
     position = client.requests.index(request)
     client.requests.rotate(-position)

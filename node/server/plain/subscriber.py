@@ -1,11 +1,12 @@
-"""A plain client's subscriptions. The entry has them, and links of its own repeat them on the primaries.
+"""A plain client's subscriptions. The proxy keeps them, and repeats them on dedicated links to the primaries.
 
 How it arises: key events and shard channels exist only on the primary that has the key or the slot.
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
 The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
-another primary is concerned now, the client is disconnected. Other messages are heard where the client's own
-PUBLISH runs. Elsewhere they would depend on the bus, and PUBLISH would not count the client. They all
-take one link, which keeps their order. `other_shards.py` has the one exception to the rule.
+another primary is concerned now, the client is disconnected. `remote_key_events.py` has the one exception.
+
+Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
+the bus, and PUBLISH would not count the client. They all take one link, which keeps their order.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.fan_out import ALL_PERMISSIONS
 from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
-from shoal.node.server.plain.other_shards import OtherShards
-from shoal.node.server.plain.survey import ALL_PERMISSIONS
+from shoal.node.server.plain.remote_key_events import RemoteKeyEvents
 from shoal.node.server.state.client_state import Kind
 
 _KINDS = {kind.value + b"message": kind for kind in Kind}
@@ -35,34 +36,37 @@ _OF_ONE_DATABASE = re.compile(rb"__(?:sub)?key(?:space|event|spaceitem|spaceeven
 
 
 class _Sources(NamedTuple):
-    """Where one name is heard. Only the first link passes on what all nodes get."""
+    """The links that subscribe to one name. Only the first passes on the messages that all nodes get."""
 
     links: list[Link]
     slot: int | None
-    """None if it has to be heard on every shard."""
+    """None if it has to be subscribed on every shard."""
     is_nearest: bool
-    """Whether it belongs on the entry's nearest shard, whatever slots that has."""
+    """Whether it belongs on the proxy's nearest shard, whatever slots that has."""
 
 
 class Subscriber:
     def __init__(self, client: PlainClient, pubsub: PubSub) -> None:
-        self._client, self._pubsub, self._routes = client, pubsub, client.forwarding.routes
+        self._client = client
+        self._pubsub = pubsub
+        self._routes = client.forwarding.routes
         self._sources: dict[tuple[Kind, bytes], _Sources] = {}
         self._ending: set[tuple[Kind, bytes]] = set()
         self._links: dict[int, LinkSet] = {}
         """By database, which decides where a shard channel is."""
-        self._others = OtherShards(client, self._pushed_by_other)
+        self._remote_events = RemoteKeyEvents(client, self._pushed_by_remote_shard)
         client.forwarding.route_watchers[self._check_routes] = None
 
     def subscribe(self, kind: Kind, names: Arguments) -> None:
         if patterns := [
-            name for name in names if (kind, name) not in self._sources and self._is_wide(kind, name)
+            name for name in names if (kind, name) not in self._sources and self._is_catch_all(kind, name)
         ]:
-            self._others.add(patterns, lambda: self._subscribe(kind, names))
+            self._remote_events.add(patterns, lambda: self._subscribe(kind, names))
         else:
             self._subscribe(kind, names)
 
     def _subscribe(self, kind: Kind, names: Arguments) -> None:
+        """Subscribe to the new names on their primaries, and then confirm all names to the client."""
         places = {name: self._place(kind, name) for name in names if (kind, name) not in self._sources}
         nearest_slot = self._client.nearest_slot
         by_slot: dict[int, list[bytes]] = defaultdict(list)
@@ -90,13 +94,16 @@ class Subscriber:
             self._client.answer(confirm([]), is_pushed=True)
 
     def unsubscribe(self, kind: Kind, names: Arguments) -> None:
-        """It waits for the primaries, so that PUBLISH counts the client only if it gets the message."""
+        """Unsubscribe from `names`, or from all of this kind if there are none.
+
+        It waits for the primaries, so that PUBLISH counts the client only if it gets the message.
+        """
         by_link: dict[Link, list[Arguments]] = defaultdict(list)
         for name in names or [name for its_kind, name in self._sources if its_kind is kind]:
             if (sources := self._sources.get((kind, name))) is not None:
                 self._ending.add((kind, name))
                 if kind is Kind.PATTERN:
-                    self._others.remove(name)
+                    self._remote_events.remove(name)
                 for link in sources.links:
                     by_link[link].append([kind.value + b"unsubscribe", name])
         requests = [self._request(some, 0) for some in by_link.values()]
@@ -113,39 +120,48 @@ class Subscriber:
             self._client.answer(confirm([]), is_pushed=True)
 
     def _request(self, commands: list[Arguments], slot: int) -> Request:
-        """They have only pushes for a reply, so a PING follows them."""
+        """Make one request of (un)subscribe commands.
+
+        They have only pushes for a reply, so a PING follows them.
+        """
         config = self._client.forwarding.context.config
         lines = [renamed(config, *command) for command in [*commands, [b"PING"]]]
         return Request(encode_commands(lines), slot, False)
 
     def end(self) -> None:
         self._sources.clear()
-        self._others.end()
+        self._remote_events.end()
         del self._client.forwarding.route_watchers[self._check_routes]
         for link in [link for links in self._links.values() for link in links.by_node.values()]:
             link.close("its client has gone")
 
-    # --- where names are heard ---------------------------------------------------------------------
+    # --- placement ---------------------------------------------------------------------------------
 
     def _place(self, kind: Kind, name: bytes) -> tuple[int | None, bool]:
+        """Return where to subscribe to a name: the `slot` and `is_nearest` of its `_Sources`."""
         client = self._client
         if kind is Kind.SHARD:
             return client.home_slot if client.home_slot >= 0 else key_slot(name), False
-        if not classes_heard(kind, name) or self._is_wide(kind, name):
+        if not classes_heard(kind, name) or self._is_catch_all(kind, name):
             return client.nearest_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)
         return (home_slot(int(database[1])) if database else None), False
 
-    def _is_wide(self, kind: Kind, name: bytes) -> bool:
-        """Whether it is in a whole database, and may match key events without naming them."""
+    def _is_catch_all(self, kind: Kind, name: bytes) -> bool:
+        """Whether a pattern in a whole database may match key events without naming them, as `*` does."""
         names_events = b"__key" in name or b"__subkey" in name
         return bool(self._client.session.db.index and not names_events and classes_heard(kind, name))
 
     def _slots(self, slot: int | None) -> list[int]:
-        """A whole database does not wait for a dead shard. That has no events until it is back."""
+        """Return the given slot, or for None one of each shard.
+
+        A whole database does not wait for a dead shard. That has no events until it is back.
+        """
         if slot is not None:
             return [slot]
-        owners, own, slots = self._routes.owners, self._client.nearest_slot, self._routes.slot_of_each_shard
+        owners = self._routes.owners
+        own = self._client.nearest_slot
+        slots = self._routes.slot_of_each_shard
         if self._client.session.db.index:
             return [own, *[each for each in slots if owners[each] not in (None, owners[own])]]
         return slots
@@ -154,14 +170,16 @@ class Subscriber:
         database = self._client.session.db.index
         if database not in self._links:
             links = self._links[database] = LinkSet(Identity(database, 3, False, ALL_PERMISSIONS))
-            links.on_push, links.on_close = self._pushed, lambda link: self._check_routes()
+            links.on_push = self._pushed
+            links.on_close = lambda link: self._check_routes()
         return self._links[database]
 
     def _check_routes(self) -> None:
         self._check_sources(self._sources.values())
-        self._others.follow()
+        self._remote_events.follow()
 
     def _check_sources(self, sources: Iterable[_Sources]) -> None:
+        """Disconnect the client if a subscription lacks an open link to a primary that it needs."""
         owners = self._routes.owners
         for links, slot, is_nearest in sources:
             slots = self._slots(self._routes.nearest_slot if is_nearest else slot)
@@ -173,6 +191,7 @@ class Subscriber:
     # --- messages ----------------------------------------------------------------------------------
 
     def _pushed(self, link: Link, data: bytes) -> None:
+        """Pass a message from a primary on to the client, unless another link delivers it."""
         session = self._client.session
         word, name, *rest = merges.elements(data)
         kind = _KINDS.get(merges.text(word))
@@ -187,7 +206,8 @@ class Subscriber:
         if link is sources.links[0] or channel.startswith(EVENT_CHANNELS):
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
-    def _pushed_by_other(self, link: Link, data: bytes) -> None:
+    def _pushed_by_remote_shard(self, link: Link, data: bytes) -> None:
+        """Pass on a key event that `RemoteKeyEvents` has received."""
         word, name, channel, *_ = merges.elements(data)
         if merges.text(word) == b"pmessage" and merges.text(channel).startswith(EVENT_CHANNELS):
             sources = self._sources.get((Kind.PATTERN, merges.text(name)))
@@ -195,7 +215,10 @@ class Subscriber:
                 self._pushed(sources.links[0], data)
 
     def _check_shard_channel(self, link: Link, name: bytes) -> None:
-        """The primary ends the subscription when the slot leaves, maybe before the entry knows of that."""
+        """Disconnect the client if the primary has ended its subscription to a shard channel.
+
+        That happens when the slot migrates, maybe before the proxy knows of it.
+        """
         sources = self._sources.get((Kind.SHARD, name))
         if sources is not None and link in sources.links and (Kind.SHARD, name) not in self._ending:
             self._client.disconnect("the slot of its shard channel has moved")

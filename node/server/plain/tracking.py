@@ -2,7 +2,7 @@
 
 How it arises: a primary tracks what one connection reads, and sends the invalidations there.
 Why it matters: after a read on another link, or a lost invalidation, the client's cache stays stale for ever.
-The rule: all its commands take one link of its own. If that breaks, hands a command back or no longer leads
+The rule: all its commands take one link of its own. If that breaks, NACKs a command or no longer leads
 to the whole database, the client is disconnected. Clients empty their caches then.
 """
 
@@ -24,7 +24,9 @@ COMMANDS = ("CLIENT|TRACKING", "CLIENT|CACHING", "CLIENT|TRACKINGINFO", "CLIENT|
 
 
 def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    name, request = entry.spec.name, Request(encode_command(argv), client.nearest_slot, False)
+    """Send one of `COMMANDS` over a dedicated link, and mirror its effect on the proxy."""
+    name = entry.spec.name
+    request = Request(encode_command(argv), client.nearest_slot, False)
     if turns_on := name == "CLIENT|TRACKING" and argv[2].upper() == b"ON":
         _check_possible(client, argv[3:])
 
@@ -37,10 +39,11 @@ def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
                 client.session_changed()
         return replies[0]
 
-    client.start(Operation([request], remember, client.own))
+    client.start(Operation([request], remember, client.dedicated_links))
 
 
 def _check_possible(client: PlainClient, options: Arguments) -> None:
+    """Raise CommandError if the plain port cannot track with these options, or in this database."""
     if client.home_slot < 0:
         raise CommandError(
             "ERR On the plain port, CLIENT TRACKING needs a database above 0. SELECT one first."
@@ -49,7 +52,7 @@ def _check_possible(client: PlainClient, options: Arguments) -> None:
     for word in words:
         if word == b"PREFIX":
             next(words, None)
-        elif word == b"REDIRECT":  # the other connection may have another entry
+        elif word == b"REDIRECT":  # the other connection may have another proxy
             raise CommandError("ERR REDIRECT is not available on the plain port. Use RESP3.")
 
 
@@ -58,10 +61,11 @@ def command_started(client: PlainClient, entry: CommandEntry | None) -> None:
     is_over = client.session.transaction is None and not (entry and entry.spec.name.startswith("CLIENT|"))
     if is_over and client.tracked is not None:
         client.caching = None
-        client.tracked.send_aside(b"PING")
+        client.tracked.send_internal(b"PING")
 
 
 def reset(client: PlainClient) -> None:
+    """Turn tracking off, for RESET."""
     if client.tracked is not None:
         client.track_on(None)
-        client.adopt(client.own.identity)  # closes the link
+        client.switch_links(client.dedicated_links.identity)  # closes the link

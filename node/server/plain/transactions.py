@@ -1,4 +1,7 @@
-"""The entry queues a transaction itself, and sends it whole. So it can share a link, and be sent again."""
+"""WATCH and EXEC.
+
+The proxy queues a transaction and sends it whole, so it can share a link and be retried.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,9 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, CommandError
 from shoal.node.resp.writer import encode, encode_command, encode_commands
 from shoal.node.server.config.config import Config
-from shoal.node.server.plain import destinations, merges
+from shoal.node.server.plain import command_traits, merges
 from shoal.node.server.plain.chosen_pipelines import Request, split_values
-from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.client import PlainClient, Watch
 from shoal.node.server.plain.link import Link, renamed
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
@@ -24,40 +27,42 @@ from shoal.node.server.state.transaction import EXEC_ARITY, Transaction, conditi
 
 _OK = b"+OK\r\n"
 _DISCARDED = b"-EXECABORT Transaction discarded because of"
-_LASTING = (b"OOM ", b"MISCONF ", b"NOPERM ", b"NOREPLICAS ")
+_PERMANENT = (b"OOM ", b"MISCONF ", b"NOPERM ", b"NOREPLICAS ")
 """After another code, such as LOADING, a client may send the whole transaction again."""
 
 
 def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    """Only the link that has watched a key knows whether it has changed. So EXEC must take the same."""
+    """Send WATCH over a dedicated link. EXEC must take the same link, because only that sees a change."""
     if client.session.transaction is not None:
         client.answer(b"-ERR WATCH inside MULTI is not allowed\r\n")
         return
     slot = client.home_slot if client.home_slot >= 0 else entry.slot(argv)
-    if slot == SEVERAL_SLOTS or (client.home_slot < 0 and client.watch and client.watch[0] != slot):
+    if slot == SEVERAL_SLOTS or (client.home_slot < 0 and client.watch and client.watch.slot != slot):
         raise CommandError(CROSS_SLOT)
     request = Request(encode_command(argv), slot, False)
 
     def remember(replies: list[bytes]) -> bytes:
         if replies == [_OK]:
-            if client.watch is not None and client.watch[1] is not request.link:
+            if client.watch is not None and client.watch.link is not request.link:
                 unwatch(client)
                 client.session.watched_key_changed()
-            client.watch = slot, cast(Link, request.link)
+            client.watch = Watch(slot, cast(Link, request.link))
         return replies[0]
 
-    client.start(Operation([request], remember, client.own))
+    client.start(Operation([request], remember, client.dedicated_links))
 
 
 def unwatch(client: PlainClient) -> None:
     if client.watch is not None:
-        client.watch[1].send_aside(b"UNWATCH")
+        client.watch.link.send_internal(b"UNWATCH")
         client.watch = None
 
 
 def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """Run EXEC: send the queued transaction, or reply with null if its watch has been lost."""
     session = client.session
-    transaction, has_changed = session.transaction, session.watched_changed
+    transaction = session.transaction
+    has_changed = session.watched_changed
     if transaction is None:
         if len(argv) > 1 and not condition_keys(argv):
             session.unwatch()
@@ -80,23 +85,30 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
             client.answer(null)
         else:
             operation.fallback = null
-            client.start_on(operation, [client.watch[1]])
+            client.start_on(operation, [client.watch.link])
             client.pause()  # the next command takes another link
     finally:
         unwatch(client)
 
 
 def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
-    """A primary that has been replaced may not know it, while the client has read from its successor."""
+    """Whether the link of a watch is open, and still leads to the slot's owner.
+
+    A primary that has been replaced may not know it, while the client has read from its successor.
+    """
     return not link.is_closed and client.forwarding.routes.owners[slot] is link.node
 
 
 def _operation_for(
     client: PlainClient, transaction: Transaction, entry: CommandEntry, argv: Arguments
 ) -> Operation:
-    config, slots = client.forwarding.context.config, {client.home_slot}
+    """Make one request of a transaction, or one for each slot if it may be split. Raises CROSSSLOT."""
+    config = client.forwarding.context.config
+    slots = {client.home_slot}
     if client.home_slot < 0:
-        slots = {*map(key_slot, keys_of(transaction, entry, argv)), *(client.watch or ())[:1]}
+        slots = set(map(key_slot, keys_of(transaction, entry, argv)))
+        if client.watch is not None:
+            slots.add(client.watch.slot)
     if len(slots) <= 1:
         slot = next(iter(slots), client.nearest_slot)
         request = _request(config, slot, transaction.queued, argv)
@@ -110,12 +122,15 @@ def _request(
     config: Config, slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments
 ) -> Request:
     data = encode_commands([renamed(config, b"MULTI"), *[argv for _, argv in queued], exec_])
-    may_write = any(destinations.may_write(entry) for entry, _ in queued)
+    may_write = any(command_traits.may_write(entry) for entry, _ in queued)
     return Request(data, slot, may_write, len(queued) + 2)
 
 
 def outcome_of(replies: bytes) -> bytes:
-    """The reply of EXEC. The client has seen QUEUED, so it must learn here what the primary has refused."""
+    """Return the client's reply to EXEC, given the primary's replies from MULTI to EXEC.
+
+    The client has seen QUEUED, so it must learn here what the primary has refused.
+    """
     *earlier, last = split_values(replies)
     error = next(filter(merges.is_error, [*earlier, last]), None)
     if error is None or error.startswith(_DISCARDED):
@@ -138,7 +153,10 @@ def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Operat
 
 
 def _join(commands: list[Parts], slots: list[int], replies: list[bytes]) -> bytes:
-    """If only some slots have refused their transaction, each of their commands gets the reason."""
+    """Merge the results of a split transaction, in the order of its commands.
+
+    If only some slots have refused their transaction, each of their commands gets the reason.
+    """
     outcomes = list(map(outcome_of, replies))
     if all(map(merges.is_error, outcomes)):
         return outcomes[0]
@@ -147,7 +165,8 @@ def _join(commands: list[Parts], slots: list[int], replies: list[bytes]) -> byte
 
 
 def _results(outcome: bytes) -> Iterator[bytes]:
+    """Yield the result of each command in one slot's transaction, or for each the error that aborted it."""
     if not merges.is_error(outcome):
         return iter(merges.elements(outcome))
     reason = outcome.removeprefix(_DISCARDED).lstrip(b": ")
-    return repeat((b"-" if reason.startswith(_LASTING) else b"-ERR ") + reason)
+    return repeat((b"-" if reason.startswith(_PERMANENT) else b"-ERR ") + reason)

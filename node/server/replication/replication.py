@@ -13,7 +13,7 @@ from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
 from shoal.node.server.clients.blocked_clients import BlockedClients
-from shoal.node.server.clients.handing_back import NO_PRIMARY
+from shoal.node.server.clients.nacks import NO_PRIMARY
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState

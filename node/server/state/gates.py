@@ -58,8 +58,8 @@ class Gate(NamedTuple):
     """Whether it also closes an EXEC that would run such a command."""
     is_compiled: bool = False
     """Whether compiled code has its own copy of the rule, and so does not ask Python."""
-    on_entry: bool = False
-    """Whether the entry of a plain client checks it. The other gates are left to the primary."""
+    on_proxy: bool = False
+    """Whether the proxy of a plain client checks it. The other gates are left to the primary."""
 
 
 class Interceptor(Protocol):
@@ -146,9 +146,9 @@ class Gates:
         self.marker_requests: set[CommandEntry] = set()
         """The commands of this turn that need a marker even if they change nothing. No gate depends on it."""
         self._closed = -1
-        self.on_entry_closed: Callable[[], None] = lambda: None
-        """Called when a condition of the server closes a gate that is `on_entry`."""
-        self.of_entry = sum([1 << index for index, gate in enumerate(table) if gate.on_entry])
+        self.on_proxy_gate_closed: Callable[[], None] = lambda: None
+        """Called when a condition of the server closes a gate that is `on_proxy`."""
+        self.of_proxy = sum([1 << index for index, gate in enumerate(table) if gate.on_proxy])
         self._closing: dict[tuple[CommandEntry, int], int] = {}
         self._closed_by_flags: dict[tuple[object, ...], int] = {}
         """For clients whose conditions are all flags, as those of each new connection are."""
@@ -173,8 +173,8 @@ class Gates:
 
     def _update(self) -> None:
         opened = sum([bit for bit, holds in self._conditions if not holds(self)])
-        if self.of_entry & ~opened & ~self._closed:
-            self.on_entry_closed()
+        if self.of_proxy & ~opened & ~self._closed:
+            self.on_proxy_gate_closed()
         object.__setattr__(self, "_closed", ~opened)
         if not self.is_script_suspended:  # a script ends under the rule that it began with
             # During a pause, the primary's offset must not advance.

@@ -87,7 +87,7 @@ class ClientConditions(ABC):
     """Whether the commands come from the primary or the AOF, so that no gate applies."""
     is_replica_link = FlagInput[bool]()
     is_link = FlagInput[bool]()
-    """Whether the commands are those of another node's plain clients. See `clients/handing_back.py`."""
+    """Whether the commands are those of another node's plain clients. See `clients/nacks.py`."""
     skips_confirmation = FlagInput[bool]()
     """In durable mode: whether this turn's output is known to say nothing about the dataset."""
     has_silent_command = FlagInput[bool]()
@@ -126,7 +126,7 @@ class Session(Call, ClientConditions):
         "burst_bytes",
         "created_ms",
         "debugs_scripts",
-        "entry_id",
+        "proxy_id",
         "fd",
         "forwarding",
         "importing",
@@ -182,8 +182,8 @@ class Session(Call, ClientConditions):
         self.nonces = b""
         """Those of a proof that has begun. See `link_proof.py`."""
         self.burst_bytes = 0
-        """See `handing_back.limit_burst`."""
-        self.entry_id = ""
+        """See `nacks.limit_burst`."""
+        self.proxy_id = ""
         """For a link of a plain port: the node at its other end. Shoal 0.3 does not tell."""
 
         self.parser = CommandParser()

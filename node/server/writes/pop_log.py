@@ -72,7 +72,7 @@ class PopLog(KeyObserver):
         session.await_receipt(pop.number)
 
     def input_arrived(self, session: Session) -> None:
-        """A link's input is that of its entry, which sends receipts instead (`plain/receipts.py`)."""
+        """A link's input is that of its proxy, which sends receipts instead (`plain/receipts.py`)."""
         if not session.is_link:
             self._acknowledge_sent(session)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import hiredis
 
-from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
+from shoal.node.server.clients.nacks import FENCE, NACK
 from tests.sim.nodes.client import Client, Command
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
@@ -45,7 +45,7 @@ class Link(Client):
         return [self.ask(*line.split()) for line in lines.split(";")]
 
     def _received(self, data: bytes) -> None:
-        self._reader.feed((b"\n" + data).replace(b"\n" + HANDED_BACK, b"\n-" + HANDED_BACK)[1:])
+        self._reader.feed((b"\n" + data).replace(b"\n" + NACK, b"\n-" + NACK)[1:])
         while (reply := self._reader.gets()) is not False:
             is_error = isinstance(reply, hiredis.ReplyError)
             if self._is_new and is_error:  # a node that is loading; it refuses what follows too
@@ -53,7 +53,7 @@ class Link(Client):
                 break
             if self._is_new:
                 self._is_new = False
-            elif is_error and str(reply).startswith(HANDED_BACK.decode()):
+            elif is_error and str(reply).startswith(NACK.decode()):
                 self.replies += [HandedBack(str(reply).partition(" ")[2])] * max(self._unanswered, 1)
                 self._unanswered = 0
                 super().send((FENCE,))

@@ -6,11 +6,11 @@ from pytest import MonkeyPatch
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.network import plain_links
-from shoal.node.server.clients.handing_back import FENCE
+from shoal.node.server.clients.nacks import FENCE
 from shoal.node.server.dispatch import Dispatcher
-from shoal.node.server.plain import transactions, waiting
+from shoal.node.server.plain import blocking_commands, transactions
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.hang_up import HangUp
+from shoal.node.server.plain.client_eof import ClientEof
 from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.subscriber import Subscriber
 from shoal.node.server.writes.pop_log import PopLog
@@ -38,7 +38,7 @@ def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
 
 @bug("^abandoned", fault="kill", feature="plain")
 def retry_for_a_client_that_has_gone(patch: MonkeyPatch) -> None:
-    patch.setattr(HangUp, "forbids_sending", False)
+    patch.setattr(ClientEof, "forbids_sending", False)
 
 
 @episode_bug("pause", "abandoned")
@@ -46,7 +46,7 @@ def hold_commands_on_a_shared_link(patch: MonkeyPatch) -> None:
     execute = Dispatcher.execute_here
 
     def forget_the_entry(dispatcher, session, argv):
-        session.entry_id = ""
+        session.proxy_id = ""
         execute(dispatcher, session, argv)
 
     patch.setattr(Dispatcher, "execute_here", forget_the_entry)
@@ -62,7 +62,7 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
 
     def send_with_fence(link, request):
         data, request.data = request.data, request.data + encode_command([FENCE])
-        if link.incarnation is None:  # it leaves after the greeting
+        if link.incarnation is None:  # it leaves after the handshake
             data = request.data
         send(link, request)
         request.data = data
@@ -76,20 +76,22 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
 
     patch.setattr(Link, "_fence", take_back_one)
     patch.setattr(Link, "send", send_with_fence)
-    patch.setattr(PlainClient, "publish_state", lambda client: None)  # the compiled loop has its own `send`
+    patch.setattr(
+        PlainClient, "enable_fast_path", lambda client: None
+    )  # the compiled loop has its own `send`
     patch.setattr(Dispatcher, "execute_here", lambda *args: args[-1] == [FENCE] or execute(*args))
 
 
 @episode_bug("lost-writes", "overstated")
 def wait_across_a_failover(patch: MonkeyPatch) -> None:
     """WAIT asks whichever node is the primary now."""
-    wait = waiting.wait_for_copies
+    wait = blocking_commands.wait_for_replicas
 
     def ask_the_owners(client, entry, argv):
         client.written, client.waited_for = set(), []
         wait(client, entry, argv)
 
-    patch.setattr(waiting, "wait_for_copies", ask_the_owners)
+    patch.setattr(blocking_commands, "wait_for_replicas", ask_the_owners)
 
 
 @episode_bug("failover", "conflict")

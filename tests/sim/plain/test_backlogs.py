@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.node.server.clients import handing_back
+from shoal.node.server.clients import nacks
 from shoal.node.server.plain import client as plain_client
 from shoal.node.server.plain.client import PlainClient
 from tests.sim.plain.plain_cluster import PlainCluster
@@ -14,7 +14,7 @@ MIB = 1 << 20
 
 @pytest.fixture
 def cluster(monkeypatch):
-    monkeypatch.setattr(handing_back, "MAX_BURST_BYTES", MIB // 2)
+    monkeypatch.setattr(nacks, "MAX_BURST_BYTES", MIB // 2)
     monkeypatch.setattr(plain_client, "MAX_UNSENT_BYTES", 2 * MIB)
     cluster = PlainCluster(0, cluster_node_timeout=5000)
     cluster.plain(1).pipeline(f"SETRANGE large {MIB} x", "SETRANGE medium 30000 x")
@@ -29,8 +29,12 @@ def test_clients_that_half_close_get_their_replies_behind_those_of_others(cluste
 
 
 def test_a_long_backlog_goes_back_once(cluster, monkeypatch):
-    clients, returned, take_back = [cluster.plain(1) for _ in range(40)], [], PlainClient.take_back
-    monkeypatch.setattr(PlainClient, "take_back", lambda *args: returned.append(take_back(*args)))
+    clients, returned, request_refused = (
+        [cluster.plain(1) for _ in range(40)],
+        [],
+        PlainClient.request_refused,
+    )
+    monkeypatch.setattr(PlainClient, "request_refused", lambda *args: returned.append(request_refused(*args)))
     cluster.home(1).pause()
     for client in clients:
         send(client, ";".join([f"MGET medium {'x' * 200}"] * 16))  # more than one read of the primary

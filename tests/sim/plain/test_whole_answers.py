@@ -8,7 +8,7 @@ from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import CommandSpec, Flag, Merged, RunsOn
 from shoal.node.server import server as server_module
 from shoal.node.server.gate_table import GATES, WRITES
-from shoal.node.server.plain.survey import HASTE_MS
+from shoal.node.server.plain.fan_out import BEST_EFFORT_MS
 from shoal.node.server.state.gates import Gate
 from tests.sim.nodes.node import PORT
 from tests.sim.plain.plain_cluster import KEYS, A, B, C, PlainCluster
@@ -77,7 +77,7 @@ def test_info_says_that_it_lacks_a_shard_and_waits_for_it_once_at_most(fault):
     for _ in range(3):
         info = client.info("INFO")
         assert (keys_in(info), info["missing_nodes"], info["missing_slots"]) == ({"db1": 1}, "1", str(slots))
-    assert cluster.scheduler.now - began_ms < 1.5 * HASTE_MS
+    assert cluster.scheduler.now - began_ms < 1.5 * BEST_EFFORT_MS
 
 
 def test_info_is_whole_beside_a_full_or_paused_shard_and_after_a_failover(cluster):
@@ -347,7 +347,7 @@ def test_a_monitor_is_disconnected_when_it_could_miss_commands(cluster):
 
 
 def test_a_new_gate_of_the_entry_closes_for_a_client_in_the_compiled_loop(monkeypatch):
-    freeze = Gate("freeze", WRITES, "FROZEN", when=lambda g: g.config.hz == 7, on_entry=True)
+    freeze = Gate("freeze", WRITES, "FROZEN", when=lambda g: g.config.hz == 7, on_proxy=True)
     monkeypatch.setattr(server_module, "GATES", (*GATES, freeze))
     cluster = PlainCluster(0)
     client, lines = cluster.plain(1), ("INCR k", "GET k", "INCR k")

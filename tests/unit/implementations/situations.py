@@ -15,7 +15,7 @@ from hiredis import ReplyError, pack_command
 
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.clients.handing_back import FENCE, HANDED_BACK
+from shoal.node.server.clients.nacks import FENCE, NACK
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.links import WHOLE, opening
 from tests.sim.nodes.network import Socket
@@ -370,7 +370,7 @@ class WholeDatabase(AtomicExport):
 
     def _connect(self, index: int) -> Socket:
         def received(data: bytes) -> None:
-            if b"\n" + HANDED_BACK in b"\n" + data:
+            if b"\n" + NACK in b"\n" + data:
                 self._needs_fence.add(index)
 
         socket = super()._connect(index)

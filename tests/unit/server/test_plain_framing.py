@@ -62,8 +62,8 @@ class Link(LinkPipeline):
             client.add(request)
             self.send(request)
 
-    def received_other(self, data: bytes, is_handed_back: bool) -> None:
-        self.others.append((data, is_handed_back))
+    def received_other(self, data: bytes, is_nack: bool) -> None:
+        self.others.append((data, is_nack))
 
     def receive_in_pieces(self, rng: Random, data: bytes) -> None:
         cuts = rng.sample(range(1, len(data)), min(rng.choice([1, 10, len(data)]), len(data) - 1))

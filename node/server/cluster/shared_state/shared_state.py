@@ -276,7 +276,7 @@ class SharedState:
         login = None if self.has_caught_up else self.users.copy_of(user)
 
         def permitted_plan(edit: Edit) -> Reply:
-            if not session.is_link:  # its user is the entry's, and it changes no users
+            if not session.is_link:  # its user is the proxy's, and it changes no users
                 self.users.check_rights(user, entry.spec, wait.argv, login)
             return plan(edit)
 

@@ -104,7 +104,7 @@ class SingleShard:
         """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                # A link's commands are handed back.
+                # A link's commands get a NACK.
                 if not (session.is_link or self._stays_on_replica(session)):
                     self._blocked.forget(session)
                     session.close_after_reply()

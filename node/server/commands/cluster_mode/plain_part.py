@@ -1,4 +1,4 @@
-"""PLAIN-PART: one node's part of a plain client's command for all nodes. See `plain/survey.py`."""
+"""PLAIN-PART: one node's part of a plain client's command for all nodes. See `plain/fan_out.py`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from shoal.node.server.state.client_state import Kind
 
 
 def plain_part(session: ServerSession, *argv: bytes) -> Reply:
-    """Every link has the permission of MULTI. That of the client's command is checked here."""
+    """Run a command for this node only. Every link may send PLAIN-PART, so this checks the ACL rules."""
     if not session.is_link:
         raise CommandError("ERR This command is only for the links of a plain port")
     server = session.server
@@ -54,11 +54,14 @@ def _unblock(session: ServerSession, *arguments: bytes) -> Reply:
         return 0
     if target.forwarding is None:
         return client_unblock(session, b"%d" % target.id, how)
-    return session.server.plain_port.gathering.unblock_part(target, how)
+    return session.server.plain_port.node_commands.unblock_part(target, how)
 
 
 def _subscribers(server: Server, channel: bytes) -> int:
-    """A link stands for its client. But for key events a client may have several, so its entry counts it."""
+    """Count a channel's subscribers, so that the sum over all nodes has each plain client once.
+
+    A link stands for its client. But for key events a client may have several, so its proxy counts it.
+    """
     if not classes_heard(Kind.CHANNEL, channel):
         return len(server.pubsub.channels.get(channel, ()))
     subscriptions = [each.subscriptions for each in server.sessions.values() if not each.is_link]

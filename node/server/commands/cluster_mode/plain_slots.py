@@ -23,9 +23,13 @@ from shoal.node.server.state.command_entry import CommandEntry
 
 
 def plain_keys(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
-    """RANDOMKEY may return a key of another slot. That is a key of the database all the same."""
+    """Run KEYS, DBSIZE or RANDOMKEY on those of the slots that this node serves.
+
+    RANDOMKEY may return a key of another slot. That is a key of the database all the same.
+    """
     entry = _permitted(session, argv, "KEYS", "DBSIZE", "RANDOMKEY")
-    covered, result = covered_slots(session.server.context, bitmap), entry.handler(session, *argv[1:])
+    covered = covered_slots(session.server.context, bitmap)
+    result = entry.handler(session, *argv[1:])
     if not _is_whole_node(session, covered):
         slots = set(slots_of(covered))
         if entry.spec.name == "DBSIZE":
@@ -36,14 +40,18 @@ def plain_keys(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
 
 
 def plain_flush(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
-    """Deleting slot by slot takes long, so it stops after a slice. The entry asks again for the rest."""
+    """Run FLUSHDB or FLUSHALL on those of the slots that this node serves.
+
+    Deleting slot by slot takes long, so it stops after a slice. The proxy asks again for the rest.
+    """
     entry = _permitted(session, argv, "FLUSHDB", "FLUSHALL")
     covered = covered_slots(session.server.context, bitmap)
     if _is_whole_node(session, covered):
         return [bits_to_bitmap(covered), entry.handler(session, *argv[1:])]
     require_flush_mode(argv[1:])
     databases = session.keyspace.databases if entry.spec.name == "FLUSHALL" else [session.db]
-    session.propagated, ends_ns = [], session.clock_ns() + SLICE_NS
+    session.propagated = []
+    ends_ns = session.clock_ns() + SLICE_NS
     for slot in slots_of(covered):
         for database in databases:
             _flush_slot(session, database, slot)

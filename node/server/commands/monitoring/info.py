@@ -54,7 +54,7 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
 
 
 def _what_is_missing(session: ServerSession) -> str:
-    """The entry replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
+    """The proxy replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
     cluster = session.server.cluster
     others = [] if cluster is None else [node.slot_count for node in cluster.view.others()]
     return cluster_info.incomplete_section(len(others), sum(others)) if others else ""

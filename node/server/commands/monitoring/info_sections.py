@@ -145,7 +145,7 @@ def _shutdown(server: Server) -> str:
 
 
 def _clients(server: Server, *, as_standalone: bool = False) -> str:
-    """`as_standalone` counts a plain client once: on its entry, or by its link if it waits or watches."""
+    """`as_standalone` counts a plain client once: on its proxy, or by its link if it waits or watches."""
     replicas = subscribers = watching = with_deadline = most_output = 0
     watched: set[object] = set()
     for session in server.context.active_clients.all():

@@ -4,7 +4,7 @@ How it arises: a client sends a script once, and then only its digest. That may 
 next primary.
 Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis does not recover from it in a
 transaction.
-The rule: the entry remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
+The rule: the proxy remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
 For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
 """
 
@@ -19,14 +19,14 @@ from shoal.node.server.plain.link import Link
 from shoal.node.server.scripting.script_cache import KEPT_FROM_EVAL
 
 
-class KnownScripts:
-    """It keeps what `ScriptCache` would."""
+class ScriptRegistry:
+    """The bodies of scripts by digest. Like `ScriptCache`, it keeps only the latest of those from EVAL."""
 
     def __init__(self) -> None:
         self._loaded: dict[bytes, bytes] = {}
         self.from_eval: OrderedDict[bytes, bytes] = OrderedDict()
         self.digests: dict[bytes, bytes] = {}
-        """Those of `from_eval`, by body. The compiled loop reads both."""
+        """The digests of `from_eval`, by body. The compiled loop reads both."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
         """Learn from a command. Returns the digests of the scripts that it needs."""
@@ -45,24 +45,27 @@ class KnownScripts:
         return self._loaded.get(digest, self.from_eval.get(digest))
 
     def lacks(self, name: str, argv: Arguments) -> bool:
+        """Whether a command is an EVALSHA of a script that this proxy does not know."""
         has_digest = name in ("EVALSHA", "EVALSHA_RO") and len(argv) > 1 and len(argv[1]) == 40
         return has_digest and self.find(argv[1].lower()) is None
 
     def _note_eval(self, body: bytes) -> None:
         digest = self.digests.get(body) or _digest_of(body)
-        self.from_eval[digest], self.digests[body] = body, digest
+        self.from_eval[digest] = body
+        self.digests[body] = digest
         self.from_eval.move_to_end(digest)
         if len(self.from_eval) > KEPT_FROM_EVAL:
             del self.digests[self.from_eval.popitem(last=False)[1]]
 
     def provide(self, link: Link, digests: Iterable[bytes]) -> None:
+        """Send SCRIPT LOAD for each known script that the link has not loaded yet."""
         for digest in digests:
             if digest in self.from_eval:
                 self.from_eval.move_to_end(digest)
             body = self.find(digest)
             if body is not None and digest not in link.scripts:
                 link.scripts.add(digest)
-                link.send_aside(b"SCRIPT", b"LOAD", body)
+                link.send_internal(b"SCRIPT", b"LOAD", body)
 
     def flush(self, links: Iterable[Link]) -> None:
         self._loaded.clear()

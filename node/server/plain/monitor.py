@@ -10,19 +10,23 @@ from shoal.node.server.cluster.shard_queries.gathering import address_of
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.fan_out import BEST_EFFORT_MS, FanOut, may_be_alive, members, new_links, part_of
 from shoal.node.server.plain.link import Link
-from shoal.node.server.plain.survey import HASTE_MS, Survey, is_working, members, new_links, part_of
 
 
 class Monitor:
     def __init__(self, client: PlainClient, monitors: Monitors) -> None:
-        self._client, self._monitors, self._links = client, monitors, new_links(3)
-        self._links.on_push, self._links.on_close = self._pushed, lambda link: self._give_up()
+        self._client = client
+        self._monitors = monitors
+        self._links = new_links(3)
+        self._links.on_push = self._pushed
+        self._links.on_close = lambda link: self._fail()
         self._is_on = False
 
     def start(self, argv: Arguments) -> None:
-        survey = Survey(self._client.forwarding, self._links, part_of(argv), lambda node: not node.is_myself)
-        survey.then(self._client, lambda: self._confirm(survey))
+        """Start MONITOR on all other nodes, and reply once they have confirmed it."""
+        fan_out = FanOut(self._client.forwarding, self._links, part_of(argv), lambda node: not node.is_myself)
+        fan_out.then(self._client, lambda: self._confirm(fan_out))
 
     def end(self) -> None:
         self._is_on = False
@@ -30,12 +34,11 @@ class Monitor:
         for link in list(self._links.by_node.values()):
             link.close("its client has gone")
 
-    def _confirm(self, survey: Survey) -> None:
-        error = survey.failure or next(filter(merges.is_error, survey.replies.values()), None)
-        if survey.older:
-            error = (
-                f"-ERR MONITOR needs a newer version of Shoal on {address_of(survey.older[0])}\r\n".encode()
-            )
+    def _confirm(self, fan_out: FanOut) -> None:
+        error = fan_out.failure or next(filter(merges.is_error, fan_out.replies.values()), None)
+        if fan_out.unsupported:
+            address = address_of(fan_out.unsupported[0])
+            error = f"-ERR MONITOR needs a newer version of Shoal on {address}\r\n".encode()
         self._client.answer(error or b"+OK\r\n")
         if error:
             self.end()
@@ -45,13 +48,15 @@ class Monitor:
             self._check_members()
 
     def _check_members(self) -> None:
-        forwarding, links = self._client.forwarding, self._links.by_node
-        if any(is_working(node) and not (node.is_myself or node in links) for node in members(forwarding)):
-            self._give_up()
+        """Check periodically that every live node is monitored. If one is not, disconnect the client."""
+        forwarding = self._client.forwarding
+        links = self._links.by_node
+        if any(may_be_alive(node) and not (node.is_myself or node in links) for node in members(forwarding)):
+            self._fail()
         elif self._is_on:
-            forwarding.retry_at(self._client.session.steady_ms + HASTE_MS, self._check_members)
+            forwarding.retry_at(self._client.session.steady_ms + BEST_EFFORT_MS, self._check_members)
 
-    def _give_up(self) -> None:
+    def _fail(self) -> None:
         if self._is_on:
             self._client.disconnect("it may have missed commands")
 

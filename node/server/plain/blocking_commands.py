@@ -1,4 +1,4 @@
-"""The commands that wait on a primary: for an element, or for replicas. They take the client's own links."""
+"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.link import Incarnation
-from shoal.node.server.plain.operation import Operation, Timeout, with_rest
+from shoal.node.server.plain.operation import Operation, Timeout, with_timeout
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 
 
-def fix_stream_ids(operation: Operation, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+def pin_stream_ids(operation: Operation, session: Session, entry: CommandEntry, argv: Arguments) -> None:
     """Make a blocking XREAD safe to send again.
 
     How it arises: `$` and `+` stand for the end of a stream at the moment when the command arrives.
@@ -25,36 +25,41 @@ def fix_stream_ids(operation: Operation, session: Session, entry: CommandEntry, 
     """
     if operation.timeout is None:
         return
-    (first,), ends_ms = operation.requests, operation.timeout.ends_ms
+    (first,) = operation.requests
+    ends_ms = operation.timeout.ends_ms
     count = len(entry.spec.routed_positions(argv))
     if not any(text in (b"$", b"+") for text in argv[-count:]):
         return
 
     def encoded(line: Arguments) -> bytes:
-        operation.timeout = Timeout(ends_ms, partial(with_rest, entry, line))
-        return with_rest(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
+        operation.timeout = Timeout(ends_ms, partial(with_timeout, entry, line))
+        return with_timeout(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
 
     def wait(replies: list[bytes]) -> list[Request]:
         if not replies[0].startswith(b"$"):
             return []
         return [Request(encoded([*argv[:-count], *replies[0].split()[1:]]), first.slot, False)]
 
-    first.data, operation.follow_up = encoded([b"PLAIN-XREAD", *argv[1:]]), wait
+    first.data = encoded([b"PLAIN-XREAD", *argv[1:]])
+    operation.follow_up = wait
 
 
-def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """WAIT and WAITAOF ask each primary that the client has written to, and report the least.
 
     How it arises: a primary has been replaced since the write, or has restarted.
     Why it matters: its successor would count replicas that never had the write.
     The rule: then the count is 0, and it stays so until the client writes again.
     """
-    nothing, least = b":0\r\n", merges.least
+    nothing = b":0\r\n"
+    least = merges.least
     if entry.spec.name == "WAITAOF":
-        nothing, least = b"*2\r\n:0\r\n:0\r\n", merges.least_of_each
+        nothing = b"*2\r\n:0\r\n:0\r\n"
+        least = merges.least_of_each
     earlier = [each for each in client.waited_for if not (each.is_over and client.written)]
     incarnations = sorted({*earlier, *cast(set[Incarnation], client.written)}, key=lambda each: each.node.id)
-    client.written, client.waited_for = set(), incarnations
+    client.written = set()
+    client.waited_for = incarnations
 
     def merge(replies: list[bytes]) -> bytes:
         is_in_doubt = any(each.is_over for each in incarnations)
@@ -63,7 +68,7 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
     data = encode_command(argv)
     if not incarnations:
         requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
-        client.start(Operation(requests, merge, client.own, may_block=True))
+        client.start(Operation(requests, merge, client.dedicated_links, may_block=True))
     elif any(each.is_over or each.node.is_failing for each in incarnations):
         client.answer(nothing)
     else:
@@ -71,5 +76,6 @@ def wait_for_copies(client: PlainClient, entry: CommandEntry, argv: Arguments) -
             [Request(data, 0, False) for _ in incarnations], merge, may_block=True, fallback=nothing
         )
         client.start_on(
-            operation, [client.forwarding.pool.link_to(each.node, client.own) for each in incarnations]
+            operation,
+            [client.forwarding.pool.link_to(each.node, client.dedicated_links) for each in incarnations],
         )

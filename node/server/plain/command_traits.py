@@ -1,4 +1,4 @@
-"""What follows for an entry from a command's declaration."""
+"""How the proxy must treat a command, derived from the command's declaration."""
 
 from __future__ import annotations
 
@@ -8,10 +8,13 @@ from shoal.node.commands.spec import Flag, RunsOn
 from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
 
 _QUICK_GROUPS = frozenset({"generic", "scripting", "pubsub"})
-_ALLOW_BUSY, _LOADING, _BLOCKING = int(Flag.ALLOW_BUSY), int(Flag.LOADING), int(Flag.BLOCKING)
+_ALLOW_BUSY = int(Flag.ALLOW_BUSY)
+_LOADING = int(Flag.LOADING)
+_BLOCKING = int(Flag.BLOCKING)
 
 
 def refusal_of(entry: CommandEntry) -> str | None:
+    """Return the error for a command that the plain port never runs, or None for any other."""
     spec = entry.spec
     if spec.runs_on is RunsOn.CLUSTER_PORT:
         return "ERR This instance has cluster support disabled"
@@ -24,7 +27,10 @@ def refusal_of(entry: CommandEntry) -> str | None:
 
 
 def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
-    """A transaction runs on one primary. In a whole database, that answers for the database."""
+    """Whether a command may be in a transaction, which runs on one primary.
+
+    `is_whole` means that this primary has all keys of the database.
+    """
     place = entry.spec.runs_on
     if place is None:
         return entry.spec.name not in SUBSCRIPTIONS
@@ -40,14 +46,14 @@ def changes_functions(entry: CommandEntry) -> bool:
 
 
 def is_blocking(entry: CommandEntry, argv: Sequence[bytes]) -> bool:
-    """Judged without parsing, as in the compiled loop."""
+    """Whether a command may block. As in the compiled loop, its options are not parsed."""
     if entry.spec.name in ("XREAD", "XREADGROUP"):
         return b"block" in (word.lower() for word in argv)
     return bool(entry.flag_bits & _BLOCKING)
 
 
-def needs_own_link(entry: CommandEntry) -> bool:
-    """Whether it may wait for long, or must not wait behind others. Blocking commands are not judged here."""
+def needs_dedicated_link(entry: CommandEntry) -> bool:
+    """Whether a command may take long, or must not wait behind others. See also `is_blocking`."""
     spec = entry.spec
     if spec.name == "MIGRATE" or entry.flag_bits & _ALLOW_BUSY:
         return True
@@ -66,7 +72,7 @@ def is_simple(entry: CommandEntry) -> bool:
 
 
 def may_write(entry: CommandEntry) -> bool:
-    """Whether it must not run twice."""
+    """Whether a command may have side effects, so that it must not run twice."""
     if entry.spec.name == "FT.CURSOR":  # a second run would skip a page
         return True
     return entry.is_write or (bool(entry.flag_bits & Flag.ADMIN) and entry.spec.name != "CONFIG|GET")

@@ -1,0 +1,81 @@
+"""Decides what becomes of a plain client's commands after its EOF.
+
+How it arises: a client times out, closes its connection, and repeats its call on another. Or it closes only
+its output after a pipeline, and reads on. Both send the same EOF.
+Why it matters: the first one's call would run once for each attempt. The second one needs all its replies.
+The rule is that of one server: after EOF, commands go on until one has to *wait*. That one never runs, nor
+does any behind it. A command waits if its slot has no primary, or if a primary NACKs it and names no
+other node. It has also waited if its proxy hung for long enough to fail. To follow a redirect, to open a
+link or to be NACKed with a link's backlog is no wait.
+
+A node that is silent tells nothing, so there the clock decides:
+
+- An EOF that comes `PROMPT_MS` after the last input and progress is *late*. No request leaves after it,
+  unless a reply settles the matter: a client that has gone answers that with a reset.
+- After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
+- Neither clock runs while replies wait for the client to read them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from shoal.node.server.plain.chosen_pipelines import Request
+from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.state.session import Session
+
+PROMPT_MS = 100
+SILENCE_MS = 1000
+
+
+class ClientEof:
+    """What the proxy knows of one client's EOF and waits."""
+
+    def __init__(self, forwarding: Forwarding, session: Session) -> None:
+        self._forwarding = forwarding
+        self._session = session
+        self.is_at_eof = False
+        self.is_late = False
+        self.has_waited = False
+        """Whether one of the client's outstanding requests has had to wait."""
+        self.progress_ms = 0
+        self._resumes_ms = 0
+        self._first_request: Request | None = None
+        self._stalls_ms = 0
+
+    def input_ended(self, *, is_stuck: bool) -> None:
+        """Record the EOF and whether it is late. `is_stuck` means that the client awaits a primary."""
+        session = self._session
+        self.is_at_eof = True
+        idle_ms = session.steady_ms - max(session.last_seen_ms, self.progress_ms)
+        self.is_late = is_stuck and idle_ms >= PROMPT_MS
+        self.has_waited |= session.last_seen_ms < self._forwarding.resumed_ms + PROMPT_MS
+
+    def has_stalled(self, first_request: Request | None) -> bool:
+        """Whether all calls in the last `SILENCE_MS` have named this request, and no reply was unsent."""
+        now_ms = self._session.steady_ms
+        if first_request is None or first_request is not self._first_request or self._session.out_bytes:
+            self._first_request = first_request
+            self._stalls_ms = now_ms + SILENCE_MS
+        return now_ms >= self._stalls_ms
+
+    def awaits_reset(self, then: Callable[[], None]) -> bool:
+        """Whether a client that has gone may yet answer the last reply with a TCP reset.
+
+        If so, `then` is scheduled for the end of that time.
+        """
+        now_ms = self._session.steady_ms
+        if self.is_late:
+            self.is_late = False
+            self._resumes_ms = now_ms + PROMPT_MS
+        if is_early := now_ms < self._resumes_ms:
+            self._forwarding.retry_at(self._resumes_ms, then)
+        return is_early
+
+    @property
+    def forbids_sending(self) -> bool:
+        """Whether the client has hung up on a waiting command, so that no request may leave.
+
+        The EOF may still be unread, because this process has stalled or the client has sent much.
+        """
+        return self.is_late or (self.has_waited and self._forwarding.context.has_hung_up(self._session))
