@@ -463,11 +463,13 @@ def _status(context: Context, state: TermState) -> Status:
 
 def _log_obstacle(context: Context, state: TermState) -> None:
     heard = {node for node in state.answered if _is_reachable(context.view, node)}
+    silent = _everyone(context, state) - heard - {context.myself.id}
+    state.awaited = silent.union(state.nodes_ahead)
     if ahead := state.nodes_ahead:
         obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"
     elif missing := keepers.why_no_majority(context.view):
         obstacle = missing
-    elif silent := _everyone(context, state) - heard - {context.myself.id}:
+    elif silent:
         obstacle = f"there is no answer from {', '.join(sorted(silent))}, which may have newer writes"
     else:
         obstacle = "another node is taking over"

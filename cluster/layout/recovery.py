@@ -1,6 +1,7 @@
 """Disaster recovery with `cluster-allow-data-loss`: the cluster abandons nodes that are evidently gone.
 
 How it arises: a whole shard, a quorum of the voters or every node of a cache is replaced by empty nodes.
+Or a durable shard has lost power, and waits for a replaced member that may have had newer writes.
 Why it matters: no election can help, so the cluster would wait for ever. But a partitioned node may still
 serve, and a timeout cannot tell it from a dead one. Acting on a timeout alone would cause a split brain.
 The rule: recovery needs the same evidence as a bootstrap. A node *consents* if
@@ -19,7 +20,7 @@ from hashlib import sha256
 from itertools import islice
 
 from shoal.cluster.effects import Level
-from shoal.cluster.layout import discovery, health, observer
+from shoal.cluster.layout import discovery, health, observer, statuses
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.hello import Phase
 from shoal.cluster.layout.planning import placement
@@ -39,14 +40,20 @@ from shoal.cluster.voters import keepers
 
 
 def is_wanted(context: LayoutContext) -> bool:
-    """Whether this node allows data loss, and the working nodes lack a quorum or some slots."""
+    """Whether this node allows data loss, and the working nodes lack a quorum or cannot serve all slots."""
     view = context.view
     if not context.settings.allows_data_loss or view.spec is None:
         return False
     has_voters = view.is_majority_where(lambda node: node.is_working)
     has_keepers = keepers.is_majority_where(view, lambda node: node.is_working)
     has_all_slots = sum(node.slot_bits for node in health.working_nodes(view)) == ALL_SLOTS
-    return not (has_voters and has_keepers and has_all_slots)
+    return not (has_voters and has_keepers and has_all_slots) or _has_blocked_shard(context)
+
+
+def _has_blocked_shard(context: LayoutContext) -> bool:
+    """Whether a durable shard has running nodes, but serves nothing until a lost one is forgotten."""
+    peers = (statuses.current(context, node) for node in context.view.others())
+    return statuses.awaits_lost_node(context) or any(peer and peer.awaits_lost_node for peer in peers)
 
 
 def consent(context: LayoutContext, spec: Spec) -> str:

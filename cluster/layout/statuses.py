@@ -89,7 +89,17 @@ def own(context: LayoutContext) -> NodeStatus:
         evicts_above=evicts_above,
         awaits_replica=bool(empty_restart.awaited_replicas(context)),
         stalled=" ".join(sorted(health.stalled_nodes(context))),
+        awaits_lost_node=awaits_lost_node(context),
     )
+
+
+def awaits_lost_node(context: Context) -> bool:
+    """Whether this node cannot win a durable term for its shard's slots without a node that has timed out."""
+    terms = context.terms
+    if terms is None or not terms.obstacle or not context.myself.shard_primary.owns_slots:
+        return False
+    nodes = context.view.nodes
+    return any(nodes[node_id].has_timed_out for node_id in terms.awaited & nodes.keys())
 
 
 def _sizes(context: Context) -> tuple[int, int]:

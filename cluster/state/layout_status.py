@@ -16,6 +16,7 @@ _OPTIONAL_LINES = {
     "consent": "",
     "awaits_replica": "0",
     "stalled": "",
+    "awaits_lost_node": "0",
 }
 """Stand in for the lines that earlier releases do not send."""
 
@@ -66,6 +67,8 @@ class NodeStatus(NamedTuple):
     """Whether the node has restarted empty, and waits for a replica that may have the last copy."""
     stalled: str = ""
     """On a primary that can serve a sync: the space-separated IDs of its shard's nodes to replace."""
+    awaits_lost_node: bool = False
+    """Whether the node cannot win a durable term for its slots, because a lost node may have newer writes."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -98,4 +101,5 @@ class NodeStatus(NamedTuple):
             consent=text["consent"],
             awaits_replica=text["awaits_replica"] == "1",
             stalled=text["stalled"],
+            awaits_lost_node=text["awaits_lost_node"] == "1",
         )

@@ -101,6 +101,8 @@ class TermState:
         """The nodes whose status has arrived since then."""
         self.obstacle = ""
         """What this node is waiting for, if that takes long."""
+        self.awaited: frozenset[str] = frozenset()
+        """While there is an obstacle: the nodes of the shard that have newer writes, or may have."""
         self.copied: Marker | None = None
         self.recorded: Marker | None = None
         """The marker that this primary wants in the cluster record, and the last one that was agreed."""
