@@ -151,6 +151,16 @@ class ClusterMachine:
         return shard_data.current(self._context)
 
     @property
+    def has_shard_data(self) -> bool:
+        """Whether the dataset belongs to this node's shard. A new replica's does not until it has synced."""
+        return self._context.has_shard_data
+
+    @property
+    def has_outdated_copy(self) -> bool:
+        """Whether this replica has its shard's data, but too old for an automatic failover."""
+        return self.has_shard_data and data_age.reason_too_old(self._context) is not None
+
+    @property
     def has_data_of_another_shard(self) -> bool:
         """Whether that is certain, and not only guessed from the keys."""
         context = self._context

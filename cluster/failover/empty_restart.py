@@ -34,7 +34,7 @@ from shoal.cluster.failover import cluster_state, election
 from shoal.cluster.membership import links
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.state.context import Context, Silence
-from shoal.cluster.state.history import SERVES_EMPTY, Kind
+from shoal.cluster.state.history import SERVES_EMPTY, Kind, Tag
 from shoal.cluster.state.sentinel_state import MessageKind
 from shoal.cluster.state.view import Node
 
@@ -81,7 +81,7 @@ def advance(context: Context) -> None:
         if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
             start_silence_if_empty(context)
         elif not context.view.spares_replicas and context.dataset.is_empty():
-            context.record_own(Kind.ROLE, SERVES_EMPTY)
+            context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
 
 
 def awaited_replicas(context: Context) -> list[Node]:

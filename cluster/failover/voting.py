@@ -15,7 +15,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
-from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import reconfiguration
 
@@ -50,7 +50,9 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     refusal = _reason_to_deny(context, sender, header)
     candidacy = f"{sender.id} in epoch {header.current_epoch}"
     if refusal:
-        context.record(Note(Kind.VOTE_REFUSED, sender.id, f"{me.id} refused {candidacy}: {refusal}"))
+        text = f"{me.id} refused {candidacy}: {refusal}"
+        tags = (Tag.OUTDATED,) if refusal == OUTDATED else ()
+        context.record(Note(Kind.VOTE_REFUSED, sender.id, text, tags=tags))
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         _correct_epoch(context, sender, header)
         return

@@ -11,7 +11,7 @@ from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.events import LinkClosed
 from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.history import Kind, Note, error_tags
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
 from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.view import Link, Node
@@ -89,7 +89,8 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     if event.refused and node.was_connected and not (node.refused_ms or node.handshake):
         _count_exit(context, node)
     if (error := event.error) and not node.handshake:
-        context.record(Note(Kind.BUS, node.id, f"No link to bus port {node.bus_port} of {node.id}: {error}"))
+        text = f"No link to bus port {node.bus_port} of {node.id}: {error}"
+        context.record(Note(Kind.BUS, node.id, text, tags=error_tags(error)))
     if node.ping_sent_ms == 0 and not node.handshake:
         node.ping_sent_ms = context.now_ms
     was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.cluster.slot_sets import without
-from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.history import Kind, Note, Tag
 
 REPORTERS_NAMED = 10
 
@@ -77,4 +77,4 @@ def _node_changes(node: str, new: Outline, before: Mapping[str, Outline]) -> Ite
             yield Note(Kind.SLOTS, node, f"{node} received slots from {source}", moved)
             gained &= ~moved
     if gained:
-        yield Note(Kind.SLOTS, node, f"{node} claimed slots", gained)
+        yield Note(Kind.SLOTS, node, f"{node} claimed slots", gained, (Tag.CLAIMED,))

@@ -30,7 +30,7 @@ from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, ProgressTracker, Resignation, Service
-from shoal.cluster.state.history import History, Kind, Note
+from shoal.cluster.state.history import History, Kind, Note, Tag
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.replacements import Replacing
 from shoal.cluster.state.sentinel_state import SentinelState
@@ -291,9 +291,9 @@ class Context:
         self.record_changes()
         self.history.add(note, self.now_ms)
 
-    def record_own(self, kind: Kind, predicate: str) -> None:
+    def record_own(self, kind: Kind, predicate: str, *tags: Tag) -> None:
         """Record a sentence whose subject is this node."""
-        self.record(Note(kind, self.myself.id, f"{self.myself.id} {predicate}"))
+        self.record(Note(kind, self.myself.id, f"{self.myself.id} {predicate}", tags=tags))
 
     def record_changes(self) -> None:
         """Record how the view has changed. Not done in every step, because a reshard has thousands."""

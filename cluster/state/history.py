@@ -39,11 +39,39 @@ class Kind(StrEnum):
     LAYOUT = "layout"
 
 
+class Tag(StrEnum):
+    """A stable name for a detail of an event, so that tools need not match on its text."""
+
+    NO_SPACE = "no-space"
+    WRONG_SECRET = "wrong-secret"
+    TLS = "tls"
+    LOGIN_REFUSED = "login-refused"
+    SNAPSHOT = "snapshot"
+    SET_BACK = "set-back"
+    OUTDATED = "outdated"
+    SERVES_EMPTY = "serves-empty"
+    EVICTS = "evicts"
+    CLAIMED = "claimed"
+
+
+_ERROR_PHRASES = {
+    Tag.NO_SPACE: ("No space left", "quota exceeded"),
+    Tag.WRONG_SECRET: ("cluster-secret",),
+    Tag.TLS: ("SSL", "TLS", "certificate"),
+    Tag.LOGIN_REFUSED: ("NOAUTH", "WRONGPASS", "NOPERM", "Unable to AUTH"),
+}
+
+
+def error_tags(error: str) -> tuple[Tag, ...]:
+    """Classify an error of the disk, a handshake or a peer. These reach the pure core only as text."""
+    return tuple(tag for tag, phrases in _ERROR_PHRASES.items() if any(each in error for each in phrases))
+
+
+# The CLI of Shoal 0.4 and earlier knows no tags, and matches on these three texts.
 OUTDATED = "its master went on without it for longer than allowed"
-"""A reason for VOTE_REFUSED that the tool recognizes."""
 SERVES_EMPTY = "restarted without data, and has given up waiting for its replicas"
 EVICTS_FOR_SLOTS = "evicts keys to make room for slots"
-"""The tool warns of these two."""
+
 REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK, Kind.LAYOUT})
 """These can occur many times per second. A repetition updates its entry, so that it displaces no other."""
 
@@ -55,6 +83,7 @@ class Note(NamedTuple):
     node: str
     text: str
     slots: int = 0
+    tags: tuple[Tag, ...] = ()
 
 
 @dataclass(slots=True)

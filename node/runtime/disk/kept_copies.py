@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, error_tags
 from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.runtime.disk.disk import Disk
@@ -124,5 +124,6 @@ class KeptCopies:
         self._log.warning(
             f"The primary's data is {request.relation} this replica's, which {reason}. {outcome}"
         )
-        self._server.context.record(Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK, reason)
+        kind = Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK
+        self._server.context.record(kind, reason, tags=error_tags(reason))
         self._server.replication.end_keeping(may_go_on=may_go_on)

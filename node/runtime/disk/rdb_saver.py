@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, Tag, error_tags
 from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply
@@ -213,7 +213,8 @@ class RdbSaver:
         self.server.gates.last_save_ok = False
         self._failed_at = self.disk.system.steady_ms() // 1000
         self.log.warning(f"Error saving the DB to {self.path}: {error}")
-        self.server.context.record(Kind.DISK, f"cannot save a snapshot: {error.strerror or error}")
+        text = f"cannot save a snapshot: {error.strerror or error}"
+        self.server.context.record(Kind.DISK, text, tags=(Tag.SNAPSHOT, *error_tags(text)))
 
     def is_due(self) -> bool:
         """Whether a scheduled save, a retry or a save point should start now. Clears `save_scheduled`."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, Tag, error_tags
 from shoal.node.server.state.context import ServerContext
 
 CLOCK_JUMP_MS = 2000
@@ -17,12 +17,16 @@ class HostProblems:
         """Runs in every tick. A disk error is repeated while it lasts, which shows that it is current."""
         context = self._context
         if nodes_file_error:
-            context.record(Kind.DISK, f"cannot save nodes.conf: {nodes_file_error}")
+            self._record_disk_error(f"cannot save nodes.conf: {nodes_file_error}")
         if context.gates.aof_error:
-            context.record(Kind.DISK, f"cannot write the AOF: {context.gates.aof_error}")
+            self._record_disk_error(f"cannot write the AOF: {context.gates.aof_error}")
         offset_ms = context.bus_ms - context.keyspace.steady_ms
         jump_ms = 0 if self._clock_offset_ms is None else offset_ms - self._clock_offset_ms
         self._clock_offset_ms = offset_ms
         if abs(jump_ms) >= CLOCK_JUMP_MS:
             direction = "back" if jump_ms < 0 else "forward"
-            context.record(Kind.CLOCK, f"had its clock set {direction} by {abs(jump_ms) / 1000:.0f} seconds")
+            text = f"had its clock set {direction} by {abs(jump_ms) / 1000:.0f} seconds"
+            context.record(Kind.CLOCK, text, tags=(Tag.SET_BACK,) if jump_ms < 0 else ())
+
+    def _record_disk_error(self, text: str) -> None:
+        self._context.record(Kind.DISK, text, tags=error_tags(text))

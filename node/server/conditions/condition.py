@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -63,11 +63,17 @@ class Condition(NamedTuple):
     message: Text
     """What is wrong, as a phrase in lower case."""
     remedy: Text
-    """What an operator can do, in full sentences."""
+    """What an operator can do, in full sentences. A step that loses data comes last, and says so."""
     when: Callable[[Gates], object] = lambda gates: True
     """The predicate that also closes this condition's gates, which then refuse or delay commands."""
     health: Callable[[ServerParts], HealthChanged] | None = None
     """Computes the health that peers are told. None if a failover would not help."""
+    nodes: Callable[[ServerParts], Iterable[str]] = lambda server: ()
+    """Returns the IDs of the other nodes that the condition is about, such as those that it waits for."""
+    slots: Callable[[ServerParts], int] = lambda server: 0
+    """Returns the slot set that the condition is about, unless that is simply the node's own."""
+    command: str = ""
+    """A command that clears the condition when it is sent to this node, and loses no data."""
 
     def describe(self, server: ServerParts) -> str:
         """Return the message, or an empty string if the condition is not active."""

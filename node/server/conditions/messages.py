@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import IF_GONE
 from shoal.node.server.conditions.condition import ServerParts
+from shoal.node.server.conditions.subjects import find_stray_slots
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.link_login import DENIED
 from shoal.node.server.state.link_proof import DIFFERENT
@@ -73,8 +74,8 @@ def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
         return "Wait. It returns by itself after cluster-blacklist-ttl."
     drop = _START_EMPTY if me.slot_count or server.gates.is_durable else "send it FLUSHALL"
     return (
-        f"It stays out while it has keys or slots. If they are outdated, {drop}. If they are the only copies,"
-        " add it with CLUSTER MEET."
+        "It stays out while it has keys or slots. If they are the only copies, add it with CLUSTER MEET."
+        f" If they are outdated, {drop}, which discards them."
     )
 
 
@@ -172,6 +173,15 @@ def cannot_keep_copy(server: ServerParts) -> str:
     return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
 
 
+@in_cluster
+def no_term(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a primary or a candidate that has been trying to win a durable term for some time."""
+    terms = cluster.machine.terms
+    if terms is None or not terms.obstacle:
+        return ""
+    return f"cannot lead its shard in durable mode: {terms.obstacle}"
+
+
 def in_doubt(server: ServerParts) -> str:
     """Report why a durable primary cannot prove that its data is current."""
     problem = server.gates.durability_problem
@@ -200,12 +210,52 @@ def replicas_remedy(server: ServerParts) -> str:
     remedy = "Start or reconnect the other nodes of its shard."
     if server.gates.lacks_good_replicas:
         return f"{remedy} To write without them, send it CONFIG SET min-replicas-to-write 0."
-    return f"{remedy} If one is lost, start a spare." if config.cluster_layout else remedy
+    return f"{remedy} If one is lost, start a spare." if _needs_spare(server) else remedy
+
+
+def _needs_spare(server: ServerParts) -> bool:
+    """Whether a new node would help. It does not if one is running, or while the shard has no leader."""
+    cluster = server.cluster
+    if cluster is None or not server.context.config.cluster_layout or no_term(server):
+        return False
+    primaries = (node for node in cluster.view.others() if node.is_primary and node.is_working)
+    return all(node.owns_slots or node.is_witness for node in primaries)
 
 
 def overdue_handoff(server: ServerParts) -> str:
     is_overdue = server.context.keyspace.steady_ms >= server.gates.handoff_deadline_ms
     return "the handoff of migrating slots does not end" if is_overdue else ""
+
+
+def stray_keys(server: ServerParts) -> str:
+    has_strays = next(find_stray_slots(server), None) is not None
+    return "has keys of slots that other shards serve" if has_strays else ""
+
+
+# Failover
+
+
+@in_cluster
+def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
+    return "" if cluster.machine.reaches_keepers else "reaches no quorum of the cluster record's keepers"
+
+
+@in_cluster
+def replica_empty(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a replica whose primary has failed before their first sync. It refuses FAILOVER FORCE."""
+    is_active = _has_failed_primary(cluster) and not cluster.machine.has_shard_data
+    return "cannot take over, because it has no copy of its primary's data" if is_active else ""
+
+
+@in_cluster
+def replica_too_old(server: ServerParts, cluster: ClusterMode) -> str:
+    is_active = _has_failed_primary(cluster) and cluster.machine.has_outdated_copy
+    return "cannot take over, because its data is too old" if is_active else ""
+
+
+def _has_failed_primary(cluster: ClusterMode) -> bool:
+    primary = cluster.view.myself.primary
+    return primary is not None and primary.fail and primary.owns_slots
 
 
 # Disk, connections and scripts
@@ -240,5 +290,5 @@ def max_clients(server: ServerParts) -> str:
 
 def script_remedy(server: ServerParts) -> str:
     if server.scripts.has_unfinished_writes:
-        return "Wait for it. It has written, so only SHUTDOWN NOSAVE stops it."
+        return "Wait for it. It has written, so only SHUTDOWN NOSAVE stops it, which loses unsaved writes."
     return "Wait for it, or send SCRIPT KILL. For a function, that is FUNCTION KILL."

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.cluster.effects import Level
+from shoal.cluster.slot_sets import ranges_of
 from shoal.node.server.conditions.condition import Condition, ServerParts, render
 from shoal.node.server.conditions.table import CONDITIONS
 
@@ -30,6 +31,9 @@ def info_lines(server: ServerParts) -> str:
             "stops": condition.stops,
             "text": message,
             "cure": render(condition.remedy, server),
+            "nodes": " ".join(sorted(condition.nodes(server))),
+            "slots": " ".join(f"{first}-{last}" for first, last in ranges_of(condition.slots(server))),
+            "command": condition.command,
         }
         for name, value in fields.items():
             single_line = " ".join(value.split())

@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 from shoal.node.server.conditions import health_check as health
-from shoal.node.server.conditions import messages
+from shoal.node.server.conditions import messages, subjects
 from shoal.node.server.conditions.condition import Condition, Stops
 
 _FIX_DISK = "Free space in its data directory, or correct the permissions."
 _FIX_REPLICAS = "Restore the network from its replicas to its client port, and check their disks and logs."
 _START_NODES = "Start the missing nodes, or restore the cluster bus."
+_START_SHARD = "Start or reconnect the other nodes of its shard."
 
 # fmt: off
 CONDITIONS = (
@@ -30,7 +31,8 @@ CONDITIONS = (
     Condition("empty-primary", Stops.KEYS, messages.empty_primary, messages.empty_primary_remedy),
     Condition(
         "loading-replica", Stops.KEYS, messages.loading_replica,
-        "Wait until it has loaded. To serve this node's data now, stop that replica."),
+        "Wait until it has loaded. To serve this node's data now, without any newer writes,"
+        " stop that replica."),
     Condition("cluster-down", Stops.KEYS, messages.cluster_down, _START_NODES),
     Condition("no-contact", Stops.ROLLOUT, messages.no_contact, _START_NODES),
     (CATCHING_UP := Condition(
@@ -77,6 +79,7 @@ CONDITIONS = (
         when=lambda g: g.is_primary),
 
     # These leave a primary ready. Its pops wait, and a load balancer would close their connections.
+    Condition("no-term", Stops.SOME, messages.no_term, _START_SHARD, nodes=subjects.awaited_members),
     (IN_DOUBT := Condition(
         "data-in-doubt", Stops.SOME, messages.in_doubt, messages.replicas_remedy,
         when=lambda g: g.durability_problem, health=health.without_replicas)),
@@ -91,10 +94,10 @@ CONDITIONS = (
     Condition(
         "outside-primary", Stops.SOME, messages.outside_primary,
         "To accept writes, send it REPLICAOF NO ONE.",
-        when=lambda g: not g.is_primary),
+        when=lambda g: not g.is_primary, command="REPLICAOF NO ONE"),
     Condition(
         "paused", Stops.SOME, "CLIENT PAUSE holds commands", "Wait, or send it CLIENT UNPAUSE.",
-        when=lambda g: g.pause.operator_until_ms, health=health.delayed),
+        when=lambda g: g.pause.operator_until_ms, health=health.delayed, command="CLIENT UNPAUSE"),
     Condition(
         "handing-over", Stops.SOME, "writes wait for a manual failover",
         "Wait for its end. Outside a cluster, FAILOVER ABORT ends it.",
@@ -106,5 +109,16 @@ CONDITIONS = (
         "not-sharing", Stops.BACKGROUND, messages.not_sharing,
         f"{messages.PEER_LOGIN} Then repeat the change.",
         when=lambda g: g.shares_state and not g.awaits_records),
+    Condition(
+        "no-record-quorum", Stops.BACKGROUND, messages.no_record_quorum, _START_NODES,
+        nodes=subjects.unreachable_keepers),
+    Condition("replica-empty", Stops.BACKGROUND, messages.replica_empty, _START_SHARD),
+    Condition(
+        "replica-too-old", Stops.BACKGROUND, messages.replica_too_old,
+        "Start its primary. Or send it CLUSTER FAILOVER FORCE, which loses the writes that it has missed."),
+    Condition(
+        "stray-keys", Stops.BACKGROUND, messages.stray_keys,
+        "Check that the owners of those slots have the data. Then delete these copies with TRIMSLOTS.",
+        when=lambda g: not g.loading, slots=subjects.stray_slots),
 )
 # fmt: on

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, error_tags
 from shoal.node.persistence.errors import RdbError
 from shoal.node.replication.psync_client import (
     Continues,
@@ -219,7 +219,9 @@ class PrimaryLink:
             self._context.log(Level.WARNING, f"Connection with master lost: {reason}")
         else:
             self._context.log(Level.WARNING, f"No link to MASTER {self.host}:{self.port} yet: {reason}")
-        self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
+        self._context.record(
+            Kind.REPLICATION, f"has no link to its primary: {reason}", tags=error_tags(reason)
+        )
         self._retry()
 
     def received(self, data: bytes) -> bool:
@@ -338,7 +340,9 @@ class PrimaryLink:
         self._close_and_retry(reason, min_delay_ms)
 
     def _close_and_retry(self, reason: str, min_delay_ms: int = 0) -> None:
-        self._context.record(Kind.REPLICATION, f"has no link to its primary: {reason}")
+        self._context.record(
+            Kind.REPLICATION, f"has no link to its primary: {reason}", tags=error_tags(reason)
+        )
         self._context.effects.append(ClosePrimaryLink(self.link_id))
         self._retry(min_delay_ms)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from shoal.cluster.addressing import Addressing, Network
 from shoal.cluster.effects import Level, LogLine
-from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.history import Kind, Note, Tag
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
@@ -106,11 +106,12 @@ class ServerContext:
             self.log(Level.WARNING, text)
         warned[text] = now_ms
 
-    def record(self, kind: Kind, predicate: str, slots: int = 0) -> None:
+    def record(self, kind: Kind, predicate: str, slots: int = 0, tags: tuple[Tag, ...] = ()) -> None:
         """In cluster mode, add a sentence to the history. Its subject is this node."""
         if self.cluster is not None:
             me = self.cluster.view.myself.id
-            self.cluster.history.add(Note(kind, me, f"{me} {predicate}", slots), self.keyspace.steady_ms)
+            note = Note(kind, me, f"{me} {predicate}", slots, tags)
+            self.cluster.history.add(note, self.keyspace.steady_ms)
 
     @property
     def bus_ms(self) -> int:

@@ -25,6 +25,7 @@ def cluster_events(session: ServerSession, cursor: bytes = b"0", *surplus: bytes
             b"node": entry.note.node.encode(),
             b"text": entry.note.text.encode("utf-8", "backslashreplace"),
             b"slots": b" ".join(b"%d-%d" % bounds for bounds in ranges_of(entry.note.slots)),
+            b"tags": " ".join(entry.note.tags).encode(),
         }
         for entry in history.since(require_integer(cursor))
     ]

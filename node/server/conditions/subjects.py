@@ -1,0 +1,44 @@
+"""Finds the nodes and slots that a condition of `table.py` is about. Tools build their commands from them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.cluster.slot_sets import bits_of, ranges_of
+from shoal.node.server.conditions.condition import ServerParts
+
+
+def awaited_members(server: ServerParts) -> frozenset[str]:
+    """Return the nodes that keep this one from winning a durable term."""
+    terms = server.cluster.machine.terms if server.cluster is not None else None
+    return terms.awaited if terms is not None else frozenset()
+
+
+def unreachable_keepers(server: ServerParts) -> frozenset[str]:
+    assert server.cluster is not None
+    view = server.cluster.view
+    return view.record.keepers.ids - {node.id for node in view.nodes.values() if node.is_working}
+
+
+def stray_slots(server: ServerParts) -> int:
+    return bits_of(find_stray_slots(server))
+
+
+def find_stray_slots(server: ServerParts) -> Iterator[int]:
+    """Yield the slots of other shards in which this primary has keys, although no migration involves them."""
+    cluster = server.cluster
+    if cluster is None or not cluster.view.myself.is_primary:
+        return
+    view = cluster.view
+    expected = view.myself.slot_bits | view.importing_bits | cluster.machine.hidden_slots
+    foreign = view.assigned_bits & ~expected
+    sharded, *whole_databases = server.context.keyspace.moving_with(foreign)
+    for database in whole_databases:
+        yield from database.slots_in_use()
+    slot = sharded.next_slot(0)
+    for first, last in ranges_of(foreign):
+        if slot is not None and slot < first:
+            slot = sharded.next_slot(first)
+        while slot is not None and slot <= last:
+            yield slot
+            slot = sharded.next_slot(slot + 1)
