@@ -9,13 +9,12 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from shoal.cli.console.output import text_of
 from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import read_info
 
 _CONFIG = {"save": "", "databases": "256", "enable-debug-command": "local"}
 _SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
@@ -74,8 +73,7 @@ async def read_formats(target: Client) -> Command:
 
     Servers differ in hash fields that expire, and in streams (see "Return to Redis or Valkey" in the manual).
     """
-    (reply,) = await target.call_many([("INFO", "server")])
-    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    info = await read_info(target, "server")
     redis, valkey = (
         tuple(map(int, re.findall(r"\d{1,9}", info.get(f"{name}_version", ""))))
         for name in ("redis", "valkey")

@@ -8,14 +8,14 @@ from enum import StrEnum
 
 import trio
 
-from shoal.cli.console.output import Json, Printer, text_of
+from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.repair.lost_nodes import newest_first
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import read_info
 from shoal.cli.topology.liveness import refuse_if_running, running_unread
 from shoal.cli.topology.progress import pause_between_polls
 from shoal.cli.topology.reports import describe
@@ -109,7 +109,7 @@ async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode:
             f"the replicas of {_name_of(named)} are configured not to take over; "
             f"to promote one anyway, name it, such as {replicas[0].address}"
         )
-    info = {node.id: await _read_replication(cluster.connection(node.id)) for node in willing}
+    info = {node.id: await read_info(cluster.connection(node.id), "replication") for node in willing}
     linked = [node for node in willing if not _is_link_down(info[node.id])]
     # A connected replica catches up in a normal failover. A forced one has only the data that is there.
     candidates = newest_first(linked if linked and mode is Mode.NORMAL else willing, info)
@@ -126,7 +126,7 @@ async def _require_possible(
         return
     if isinstance(primary, Unreachable) and primary.line.id not in running_unread(cluster.view):
         raise CliError(f"{primary} is down, so it cannot hand over to {replica.address}", [_FORCE_ADVICE])
-    if _is_link_down(await _read_replication(cluster.connection(replica.id))):
+    if _is_link_down(await read_info(cluster.connection(replica.id), "replication")):
         raise CliError(
             f"{replica.address} is not in sync with its primary",
             [f"Wait for that, or see shoal why {replica.address}", _FORCE_ADVICE],
@@ -236,7 +236,7 @@ async def _is_serving(cluster: Cluster, primary_id: str) -> bool:
     node = next((each for each in cluster.view.primaries if each.id == primary_id), None)
     if node is None:
         return False
-    state = {**node.state, **await _read_replication(cluster.connection(primary_id))}
+    state = {**node.state, **await read_info(cluster.connection(primary_id), "replication")}
     return state.get("cluster_state") != "fail" and state.get("durable_status", "ok") == "ok"
 
 
@@ -244,14 +244,8 @@ async def _follows(cluster: Cluster, node_id: str, primary_id: str) -> bool:
     """Whether the node is a connected replica of this primary."""
     if any(node.id == node_id for node in cluster.view.replicas_of(primary_id)):
         with suppress(UnavailableError):
-            return not _is_link_down(await _read_replication(cluster.connection(node_id)))
+            return not _is_link_down(await read_info(cluster.connection(node_id), "replication"))
     return False
-
-
-async def _read_replication(link: Client) -> Mapping[str, str]:
-    """Read INFO replication. The result is empty if the user may not run INFO."""
-    (reply,) = await link.call_many([("INFO", "replication")])
-    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
 
 
 def _is_link_down(replication: Mapping[str, str]) -> bool:

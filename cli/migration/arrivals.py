@@ -22,9 +22,10 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.capacity import read_memory
-from shoal.cli.migration.target import Target, read_info
+from shoal.cli.migration.target import Target
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.topology.info import read_info
 
 _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""

@@ -19,12 +19,13 @@ from shoal.cli.migration.capacity import read_memory
 from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.source_keys import Scan, by_owner
-from shoal.cli.migration.target import Target, read_info
+from shoal.cli.migration.target import Target
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.info import read_info
 
 NEEDED_COMMANDS = "DUMP, PTTL, EVAL and DEL on the source, and EXISTS on the target"
 _ROUTE_TIMEOUT_MS = 2000

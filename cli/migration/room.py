@@ -11,13 +11,13 @@ import secrets
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
-from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.capacity import Memory, megabytes, read_memory
 from shoal.cli.migration.source_keys import Scan, by_owner
 from shoal.cli.network.client import Client, Command
 from shoal.cli.topology.discovery import Cluster, expect_integer
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import read_info
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 
@@ -152,6 +152,5 @@ async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:
 
 
 async def _kind(node: Client) -> list[str | None]:
-    (reply,) = await node.call_many([("INFO", "server")])
-    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    info = await read_info(node, "server")
     return [info.get(name) for name in _KIND_FIELDS]

@@ -7,14 +7,13 @@ commands, as they may between those of valkey-cli.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import parse_info_reply
 
 _BLOCKING_COMMANDS_AT_ONCE = 6
 """Each may wait two seconds for a replica, and a whole pipeline has one timeout."""
@@ -42,7 +41,7 @@ class SlotTransactions:
         if not self._is_valkey[link.address]:
             return False
         (replication,) = await link.call_many([("INFO", "replication")])
-        return _info_fields(replication).get("connected_slaves") != "0"
+        return parse_info_reply(replication).get("connected_slaves") != "0"
 
 
 async def _call_in_short_pipelines(link: Client, commands: Sequence[Command]) -> list[Reply]:
@@ -55,8 +54,4 @@ async def _call_in_short_pipelines(link: Client, commands: Sequence[Command]) ->
 async def _detect_valkey(link: Client) -> bool:
     """Ask in two ways: an ACL may forbid INFO, and `extended-redis-compatibility` changes HELLO."""
     hello, server = await link.call_many([("HELLO",), ("INFO", "server")])
-    return "valkey_version" in _info_fields(server) or (isinstance(hello, list) and b"valkey" in hello)
-
-
-def _info_fields(reply: Reply) -> Mapping[str, str]:
-    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    return "valkey_version" in parse_info_reply(server) or (isinstance(hello, list) and b"valkey" in hello)

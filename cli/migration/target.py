@@ -10,14 +10,13 @@ from typing import TypeVar
 
 import trio
 
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, UnavailableError
 from shoal.cli.migration.value_comparison import call_asking
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import Cluster
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import read_info
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 
@@ -193,12 +192,6 @@ def temporary_error(replies: Sequence[Reply]) -> ReplyError | None:
 
 def _is_temporary(error: CliError) -> bool:
     return isinstance(error, ReplyError) and (error.code in _REDIRECTS or error.code in _OUTAGES)
-
-
-async def read_info(node: Client, section: str) -> dict[str, str]:
-    """Return the fields of an INFO section, or none if the node refuses."""
-    (reply,) = await node.call_many([("INFO", section)])
-    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
 
 
 async def _read_term(node: Client) -> str:

@@ -19,7 +19,8 @@ from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
 from shoal.cli.topology.endpoints import parse_endpoint_type
-from shoal.cli.topology.info_fields import keys_by_database, other_databases, parse_info
+from shoal.cli.topology.info import parse_info_reply
+from shoal.cli.topology.info_fields import keys_by_database, other_databases
 from shoal.cli.topology.migrations import Dialect, parse_migration
 from shoal.cli.topology.plain_ports import CLUSTER_MODE, plain_port_error
 from shoal.cli.topology.standalone import StandaloneNode
@@ -155,7 +156,7 @@ def _parse_fields(replies: list[Reply]) -> dict[str, str]:
     """Merge texts like that of INFO, and replies to CONFIG GET."""
     fields: dict[str, str] = {}
     for reply in replies:
-        fields |= parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+        fields |= parse_info_reply(reply)
         fields |= {as_text(name): as_text(value) for name, value in as_map(reply).items()}
     return fields
 

@@ -28,7 +28,7 @@ from shoal.cli.settings.directives import (
 from shoal.cli.settings.reading import Settings, reason_of
 from shoal.cli.settings.users import DEFAULT, Catalog, User
 from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import read_info
 from shoal.cli.topology.views import LiveNode
 
 _AOF_SECONDS = 60.0
@@ -166,8 +166,7 @@ class Copier:
         """Until its first rewrite has ended, a new AOF protects nothing."""
         deadline = trio.current_time() + _AOF_SECONDS
         while True:
-            (reply,) = await self.link.call_many([("INFO", "persistence")])
-            state = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+            state = await read_info(self.link, "persistence")
             if state.get("aof_last_bgrewrite_status") == "err" or trio.current_time() > deadline:
                 self.printer.warning(f"{self.own.address} has not written its AOF yet; see its log.")
                 return

@@ -14,7 +14,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.settings.directives import Directives
 from shoal.cli.settings.users import Catalog, User
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import parse_info_reply
 
 _QUESTIONS = {
     "users": ("ACL", "LIST"),
@@ -45,7 +45,7 @@ class Settings:
 
 async def read_settings(link: Client) -> Settings:
     *replies, info = await link.call_many([*_QUESTIONS.values(), ("INFO", "search")])
-    search = parse_info(text_of(info)) if isinstance(info, bytes) else {}
+    search = parse_info_reply(info)
     users, functions, directives = (each if isinstance(each, list) else None for each in replies)
     return Settings(
         link.address,

@@ -21,8 +21,9 @@ from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, conne
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
-from shoal.cli.topology.info_fields import other_databases, parse_info
-from shoal.cli.topology.plain_ports import find_plain_port, read_run_id, refuse_plain_port
+from shoal.cli.topology.info import parse_info_reply, read_info
+from shoal.cli.topology.info_fields import other_databases
+from shoal.cli.topology.plain_ports import find_plain_port, refuse_plain_port
 from shoal.cli.topology.views import (
     LiveNode,
     NodeEntry,
@@ -112,9 +113,10 @@ class Cluster:
         address = await find_plain_port(self.connection(node_id), self.credentials)
         link = await connect(address, self.credentials)
         try:
-            run_id = await read_run_id(link)
+            run_id = (await read_info(link, "server")).get("run_id")
             for each in (node_id, *self._connections):  # local nodes share a port
-                if await read_run_id(self.connection(each)) == run_id:
+                info = await read_info(self.connection(each), "server")
+                if info.get("run_id") == run_id:
                     return link
             raise UnavailableError(
                 f"{address} is another server than the cluster's plain port; run this in the nodes' network"
@@ -263,14 +265,14 @@ async def read_node(connection: Client) -> LiveNode:
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
     myself = own_line(view)
-    state = parse_info(text_of(info)) if isinstance(info, bytes) else {}
+    state = parse_info_reply(info)
     node = LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view), state)
     return await _count_other_databases(connection, node) if node.databases > 1 else node
 
 
 async def _count_other_databases(connection: Client, node: LiveNode) -> LiveNode:
     (reply,) = await connection.call_many([("INFO", "keyspace")])
-    counts = other_databases(parse_info(text_of(reply))) if isinstance(reply, bytes) else {}
+    counts = other_databases(parse_info_reply(reply))
     return replace(node, keys=node.keys + sum(counts.values()), other_databases=counts)
 
 

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import MAX_PORT, Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
-from shoal.cli.topology.info_fields import parse_info
 
 CLUSTER_MODE = "cluster-enabled"
 
@@ -19,12 +17,6 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
         case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
             return Address(node.address.host, int(port))
     raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")
-
-
-async def read_run_id(server: Client) -> str | None:
-    """Return the ID of a server's process, or None if it refuses INFO."""
-    (reply,) = await server.call_many([("INFO", "server")])
-    return parse_info(text_of(reply)).get("run_id") if isinstance(reply, bytes) else None
 
 
 async def has_cluster_directive(server: Client) -> bool:

@@ -10,13 +10,13 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connect, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.info import parse_info_reply
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.plain_ports import refuse_plain_port
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
 from shoal.cluster.slots import SLOT_COUNT
@@ -65,7 +65,7 @@ class StandaloneNode:
 async def read_standalone(link: Client) -> StandaloneNode | None:
     """Returns None unless the node says that it is not in cluster mode."""
     (reply,) = await link.call_many([("INFO",)])
-    info = parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    info = parse_info_reply(reply)
     if info.get("cluster_enabled") != "0":
         return None
     if "shoal_version" in info:

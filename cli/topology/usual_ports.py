@@ -16,7 +16,7 @@ from shoal.cli.network.addresses import Address, parse_address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.standalone import StandaloneNode
 
@@ -116,4 +116,4 @@ async def _read_info(link: Client, section: str) -> dict[str, str]:
     (reply,) = await link.call_many([("INFO", section)])
     if isinstance(reply, ReplyError) and reply.code == "CLUSTERDOWN":  # only a plain port says so to INFO
         raise reply
-    return parse_info(text_of(reply)) if isinstance(reply, bytes) else {}
+    return parse_info_reply(reply)

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.cli.console.output import text_of
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.views import LiveNode, Topology
 
 Zones = Mapping[Address, str]
@@ -19,7 +18,7 @@ Zones = Mapping[Address, str]
 async def read_zones(links: Sequence[Client]) -> Zones:
     async def read(link: Client) -> str:
         (reply,) = await link.call_many([("INFO", "server")])
-        return parse_info(text_of(reply)).get("availability_zone", "") if isinstance(reply, bytes) else ""
+        return parse_info_reply(reply).get("availability_zone", "")
 
     zones = await for_each(links, read)
     return {link.address: zone for link, zone in zip(links, zones, strict=True) if zone}
