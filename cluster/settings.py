@@ -9,7 +9,10 @@ from shoal.support.lazy_dataclasses import dataclass
 
 DEFAULT_PRIORITY = 100
 """The default of `replica-priority`."""
-IF_GONE = "If the absent nodes are gone for good, give up their data with shoal fix --fix-with-unreachable-primaries"
+IF_GONE = (
+    "If the absent nodes are gone for good, give up their data with"
+    " shoal fix --fix-with-unreachable-primaries"
+)
 """The advice for a layout that waits for lost nodes."""
 MAX_BUSY_SECONDS = 30.0
 DEFAULT_VALIDITY_FACTOR = 10

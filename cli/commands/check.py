@@ -1,27 +1,23 @@
-"""`shoal check`: report whether the nodes agree and all slots are covered and closed."""
+"""`shoal check`: report whether the nodes agree and all slots are covered, closed and served."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
-from shoal.cli.tasks import for_each
 from shoal.cli.topology.advice import advise, advise_on_migration
-from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
-from shoal.cli.topology.durability import States, find_durable_problems
+from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.durability import DurableProblem, find_durable_problems
 from shoal.cli.topology.health import check
-from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import running_migrations
-from shoal.cli.topology.readiness import read_state
-from shoal.cli.topology.reasons import reasons_in
+from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
@@ -42,6 +38,7 @@ async def run_check(
     With `strict`, all nodes must also answer, serve, replicate and have the same settings.
     """
     async with open_cluster(seed, credentials) as cluster:
+        states = await wait_for_service(cluster, GRACE_SECONDS if check(cluster.view).sound else 0)
         view = cluster.view
         counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
         health = check(view, counts)
@@ -52,10 +49,8 @@ async def run_check(
         advice = advise(view, health) + migrations
         for each in advice:
             printer.line(str(each))
-        states = await _read_states(cluster)
-        durable = list(find_durable_problems(view, states))
-        for problem in durable:
-            (printer.error if problem.fails_check else printer.warning)(f"{problem.summary} {problem.advice}")
+        outages = find_outages(view, states)
+        durable = _check_durability(view, states, printer)
         zones = await read_zones([cluster.connection(node.id) for node in view.nodes])
         warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, zones)]
         for text in warnings:
@@ -68,22 +63,24 @@ async def run_check(
             )
         if any(lost.line.id not in health.running_unread for lost in view.unreachable):
             printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
-        reasons = _check_reasons(view, states, printer, strict=strict) if sound else []
+        reasons = _check_conditions(view, states, outages, printer, strict=strict) if sound else []
         absences = list(_absences(view, states)) if strict else []
         for text in absences:
             printer.error(text)
         comparison = await compare(view.nodes, {node.id: cluster.connection(node.id) for node in view.nodes})
         differences = _check_settings(comparison, printer, strict=strict)
-        sound = sound and not any(each.fails_check for each in durable)
+        sound = sound and not outages and not any(each.fails_check for each in durable)
         sound = sound and not any(each.command for each in migrations)
         problems = [each.describe() for each in advice]
         findings: list[Json] = [
-            {"cause": each.cause, "summary": each.summary, "advice": each.advice} for each in durable
+            {"cause": each.cause, "summary": each.summary, "advice": each.full_advice(view)}
+            for each in durable
         ]
         printer.document(
             {
                 "sound": sound,
                 "problems": problems,
+                "outages": [each.describe() for each in outages],
                 "reasons": reasons,
                 "durable": findings,
                 "availability": list(warnings),
@@ -95,29 +92,30 @@ async def run_check(
     return 0 if sound and not (strict and (absences or reasons or differences)) else 1
 
 
-async def _read_states(cluster: Cluster) -> States:
-    states: dict[str, dict[str, str]] = {}
-
-    async def read(node_id: str) -> None:
-        with suppress(CliError):  # the user may not be allowed to run INFO
-            states[node_id] = await read_state(cluster.connection(node_id))
-            states[node_id] |= parse_info(
-                expect_text(await cluster.connection(node_id).call("INFO", "reasons"))
-            )
-
-    await for_each([node.id for node in cluster.view.nodes], read)
-    return states
+def _check_durability(view: Topology, states: States, printer: Printer) -> list[DurableProblem]:
+    problems = list(find_durable_problems(view, states))
+    for each in problems:
+        (printer.error if each.fails_check else printer.warning)(f"{each.summary} {each.full_advice(view)}")
+    return problems
 
 
-def _check_reasons(view: Topology, states: States, printer: Printer, *, strict: bool) -> list[Json]:
-    """Print each node's first reason not to serve or to be ready. `_absences` has the unlinked replicas."""
+def _check_conditions(
+    view: Topology, states: States, outages: Sequence[Outage], printer: Printer, *, strict: bool
+) -> list[Json]:
+    """Print each node's outage, or else its first condition that limits its service or its readiness.
+
+    `_absences` reports the unlinked replicas.
+    """
+    stopped = {outage.primary.id: outage.condition for outage in outages}
     found: list[Json] = []
     for node in view.nodes:
-        reasons = reasons_in(states.get(node.id, {}))
-        for reason in [each for each in reasons if each.stops != "upkeep" and each.name != "not-in-sync"][:1]:
-            summary = reason.about(node.address)
-            (printer.error if strict else printer.warning)(f"{summary} See shoal why {node.address}")
-            found.append({"cause": reason.name, "summary": summary, "advice": reason.cure})
+        conditions = conditions_in(states.get(node.id, {})).values()
+        limiting = (each for each in conditions if each.stops != "upkeep" and each.code != "not-in-sync")
+        if condition := stopped.get(node.id) or next(limiting, None):
+            summary = condition.summary(node.address)
+            show = printer.error if strict or node.id in stopped else printer.warning
+            show(f"{summary} See shoal why {node.address}")
+            found.append({"cause": condition.code, "summary": summary, "advice": condition.remedy})
     return found
 
 

@@ -12,12 +12,12 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
-from shoal.cli.repair.lost_nodes import newest_first
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.liveness import refuse_if_running, running_unread
 from shoal.cli.topology.progress import pause_between_polls
+from shoal.cli.topology.replicas import newest_first
 from shoal.cli.topology.reports import describe
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS

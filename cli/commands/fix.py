@@ -31,6 +31,7 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import Health, check
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import wait_for_migrations
+from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
 from shoal.cli.topology.reports import describe, describe_health, format_ranges, print_summary, report
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
@@ -39,6 +40,8 @@ _AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
 _CONFLICTS_NAMED = 10
 _MAX_ROUNDS = 3
 """Gossip can change a broken slot during its repair, which then needs another plan."""
+_RECOVERY_TIMEOUT = 20.0
+"""Seconds to wait for service after a repair. A durable shard must first sync a new replica."""
 _REJOIN_TIMEOUT = 3.0
 """Seconds to wait for a returning node to catch up. The replies to its first pings are enough."""
 
@@ -55,7 +58,7 @@ async def run_fix(
     dry_run: bool,
     yes: bool,
 ) -> int:
-    """Give every slot one agreed owner that holds all its keys. Returns 0 on success.
+    """Give every slot one agreed owner that holds all its keys. Returns 0 if all shards then serve.
 
     First let the nodes resolve what they can. A primary that was failed over returns with its old slots, and
     becomes a replica once it learns of its successor. Treating it as a second owner would merge its stale
@@ -81,9 +84,10 @@ async def run_fix(
         _show_plan(cluster.view, repairs, mistaken, printer)
         warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
+            outages = await _check_service(cluster, printer, has_acted=bool(rescue.sentences) and not dry_run)
             health = check(cluster.view)
-            printer.document(_document(cluster.view, health, repairs, 0))
-            return 0 if health.sound and not repairs else 1
+            printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
+            return 0 if health.sound and not (repairs or outages) else 1
         if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
@@ -104,9 +108,21 @@ async def run_fix(
             printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
         await _report_kept_strays(cluster, left, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
+        outages = await _check_service(cluster, printer, has_acted=True)
         health = check(cluster.view)
-        printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts))
-    return 0 if health.sound and not left and agreed and not failures else 1
+        printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts, outages))
+    return 0 if health.sound and agreed and not (left or failures or outages) else 1
+
+
+async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Outage]:
+    """Report the shards that do not serve despite a sound slot map. A repair gets time to take effect."""
+    if not check(cluster.view).sound:
+        return []
+    states = await wait_for_service(cluster, _RECOVERY_TIMEOUT if has_acted else GRACE_SECONDS)
+    outages = find_outages(cluster.view, states)
+    for outage in outages:
+        printer.error(str(outage))
+    return outages
 
 
 async def _wait_until_stable(cluster: Cluster, printer: Printer, options: MigrateOptions) -> None:
@@ -344,9 +360,11 @@ def _document(
     repairs: Sequence[Repair],
     keys_moved: int,
     conflicts: Sequence[Conflict] = (),
+    outages: Sequence[Outage] = (),
 ) -> dict[str, Json]:
     return {
-        "sound": health.sound,
+        "sound": health.sound and not outages,
+        "outages": [each.describe() for each in outages],
         **describe_health(health),
         "moved_keys": keys_moved,
         "conflicts": [{"key": text_of(each.key), "saved_as": text_of(each.saved_as)} for each in conflicts],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict
 from math import inf
 
@@ -11,6 +12,7 @@ from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_ear
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.plain_ports import closed_plain_ports
 from shoal.cli.diagnosis.reachability import restart_advice
+from shoal.cli.diagnosis.root_cause import next_action
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import find_subject, names_unlisted_node
@@ -21,7 +23,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import describe_event, is_detail
-from shoal.cli.topology.liveness import cure_for_refusal
+from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.names import NodeNames
 from shoal.cluster.slot_sets import ranges_of
 
@@ -53,20 +55,16 @@ async def run_why(
         text = await NodeNames(seed, credentials).translate(text)
     subject = find_subject(survey, text, kind, database, observer.seed_node)
     relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
-    problems, cautions = (
-        [each for each in relevant if each.is_warning == wanted] for wanted in (False, True)
-    )
+    problems = [finding for finding in relevant if not finding.is_warning]
+    cautions = [finding for finding in relevant if finding.is_warning]
+    action = next_action(problems or cautions)
     events = [
         each for each in observer.timeline.events if subject.appears_in(each.note) and not is_detail(each)
     ]
     rows = [describe_event(event, survey) for event in events[-_EVENTS_SHOWN:]]
     for fact in subject.facts:
         printer.line(fact)
-    for finding in relevant:
-        printer.line()
-        (printer.warning if finding.is_warning else printer.error)(finding.summary)
-        for line in (*finding.evidence, f"What to do: {finding.advice}"):
-            printer.line(f"   {line}")
+    _print_findings([*problems, *cautions], action, printer)
     whole = "cluster" if survey.is_cluster else "server"
     if not relevant:
         printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
@@ -82,12 +80,44 @@ async def run_why(
             "subject": subject.kind,
             "facts": subject.facts,
             "databases": [asdict(row) for row in database_rows(survey) if subject.slots >> row.slot & 1],
+            "command": action.command if action else "",
+            "loses_data": action is not None and action.loses_data,
             "findings": list(map(_as_json, problems)),
             "cautions": list(map(_as_json, cautions)),
             "events": [asdict(row) for row in rows],
         }
     )
     return 1 if problems else 0
+
+
+def _print_findings(findings: Sequence[Finding], action: Finding | None, printer: Printer) -> None:
+    """Print each cause with its advice, and then one line for each symptom.
+
+    Of the commands that can lose data, only that of `action` is shown, and after all other advice.
+    """
+    causes = [each for each in findings if not each.is_symptom] or findings
+    for finding in causes:
+        printer.line()
+        _print_summary(finding, printer)
+        for line in (*finding.evidence, f"What to do: {finding.advice}"):
+            printer.line(f"   {line}")
+        if finding.safe_command:
+            printer.line(f"      {finding.safe_command}")
+    if action is not None and action.last_resort is not None and action.loses_data:
+        if action is not causes[-1]:
+            printer.line()
+            printer.step(f"Last resort for: {action.summary}")
+        printer.line(f"   {action.last_resort.warning}:")
+        printer.line(f"      {action.command}")
+    if symptoms := [each for each in findings if each not in causes]:
+        printer.line()
+        printer.step("Related")
+        for finding in symptoms:
+            _print_summary(finding, printer)
+
+
+def _print_summary(finding: Finding, printer: Printer) -> None:
+    (printer.warning if finding.is_warning else printer.error)(finding.summary)
 
 
 async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:
@@ -107,8 +137,8 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
             raise ConnectionLostError(
                 f"{seed} is down: its process is not running.", [restart_advice(seed)]
             ) from None
-        if cure := cure_for_refusal(str(failure)):
-            raise CliError(f"{seed} does not serve: {failure}", [cure]) from None
+        if remedy := remedy_for_refusal(str(failure)):
+            raise CliError(f"{seed} does not serve: {failure}", [remedy]) from None
         raise
     survey = observer.survey
     others = [*refused_earlier(survey, diagnosis.lasting), *await examine_settings(survey, credentials)]
@@ -116,4 +146,16 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
 
 
 def _as_json(finding: Finding) -> Json:
-    return {**asdict(finding), "slots": ranges_of(finding.slots)}
+    return {
+        "cause": finding.cause,
+        "summary": finding.summary,
+        "evidence": finding.evidence,
+        "advice": finding.full_advice,
+        "command": finding.command,
+        "loses_data": finding.loses_data,
+        "nodes": finding.nodes,
+        "slots": ranges_of(finding.slots),
+        "can_stop_cluster": finding.can_stop_cluster,
+        "is_warning": finding.is_warning,
+        "is_symptom": finding.is_symptom,
+    }

@@ -17,7 +17,7 @@ from shoal.cli.diagnosis.slots import open_routes
 from shoal.cli.observe.activity import Counts
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Survey
-from shoal.cluster.state.history import CAPACITY, Kind, Note
+from shoal.cluster.state.history import CAPACITY, Kind, Note, Tag
 
 SETTLED_SECONDS = 60
 MIN_ROUNDS = 3
@@ -111,4 +111,4 @@ def _last_change(reading: Reading) -> float:
 
 def _is_change_of_owner(note: Note) -> bool:
     """Slots are claimed when a cluster is formed. That redirects no client."""
-    return note.kind is Kind.FAILOVER or (note.kind is Kind.SLOTS and not note.text.endswith("claimed slots"))
+    return note.kind is Kind.FAILOVER or (note.kind is Kind.SLOTS and Tag.CLAIMED not in note.tags)

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import best_replica, is_down
+from shoal.cli.diagnosis.reachability import abandon, best_replica, has_copy, is_down
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
+from shoal.cli.topology import older_servers
+from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.durability import find_durable_problems
-from shoal.cluster.state.history import OUTDATED, Kind
+from shoal.cli.topology.remedies import (
+    LastResort,
+    replica_remedy,
+    shell_command,
+)
+from shoal.cluster.state.history import Kind, Tag
 
 _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
@@ -34,46 +42,57 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
         summary = f"The majority of the {noun} cannot be reached from {listing(minority)}."
         yield Finding("minority", summary, [rule], "Restore the cluster bus.", nodes, can_stop_cluster=True)
         return
-    heirs = [heir for voter in down if (heir := best_replica(survey, voter))]
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
-    if heirs:
-        advice += f" If they are gone for good, send CLUSTER FAILOVER TAKEOVER to {listing(heirs)}."
-    if any(voter.slots and not best_replica(survey, voter) for voter in down):
-        advice += f" To give up the keys of the shards that have no node left: {survey.give_up_command}"
+    is_quorum_down = len(voters) - len(down) < quorum
+    last_resort = abandon(survey) if is_quorum_down else None
     evidence = [
         rule,
         f"No node reaches more than {max(reached.values())}",
         f"Down: {listing(down)}" if down else "",
     ]
     summary = f"The majority of the {noun} is lost, so no replica can take over."
-    yield Finding("majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True)
+    yield Finding(
+        "majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort
+    )
 
 
-def lone_primaries(survey: Survey) -> Iterator[Finding]:
-    """Running without any replica is a choice. So this needs a sign that there were some."""
+def unreplicated_primaries(survey: Survey) -> Iterator[Finding]:
+    """Warn of the primaries that have no in-sync replica."""
+    if not _expects_replicas(survey):
+        return
     members = survey.members.values()
+    replicated = {each.shard for each in members if each.line.primary_id and _is_in_sync(survey, each)}
+    lone = [each for each in survey.primaries if each.reading is not None and each.id not in replicated]
+    if not lone:
+        return
+    slots = sum(each.slots for each in lone)
+    others = [replica for each in lone for replica in survey.replicas_of(each)]
+    if survey.keeps_layout:
+        advice, command = replica_remedy(survey.topology, survey.states, survey.live[lone[0]].node)
+    else:
+        tool = "shoal add-node" if survey.is_cluster else "REPLICAOF"
+        advice = f"Bring the missing nodes back, or add a replica with {tool}."
+        command = ""
+    yield Finding(
+        "last-copy",
+        f"{listing(lone)} {'has' if len(lone) == 1 else 'have'} no working replica.",
+        [
+            f"After one more failure, no node can take over{f' {slot_names(slots)}' if slots else ''}",
+            f"Not in sync: {listing(others)}" if others else "",
+        ],
+        advice,
+        [each.id for each in lone],
+        is_warning=True,
+        safe_command=command,
+    )
+
+
+def _expects_replicas(survey: Survey) -> bool:
+    """Whether some node is a replica, or may have been one. Running without any is the operator's choice."""
     if survey.root.fields.get("cluster_layout", "").endswith(" 0"):
-        return
-    if not any(each.line.primary_id or (each.reading is None and not each.slots) for each in members):
-        return
-    usable = {each.shard for each in members if each.line.primary_id and _is_in_sync(survey, each)}
-    if lone := [each for each in survey.primaries if each.reading is not None and each.id not in usable]:
-        slots = sum(each.slots for each in lone)
-        others = [replica for each in lone for replica in survey.replicas_of(each)]
-        way = f"add a replica with {'shoal add-node' if survey.is_cluster else 'REPLICAOF'}"
-        if survey.keeps_layout:
-            way = "start a new node with the same directives. It takes the seat by itself"
-        yield Finding(
-            "last-copy",
-            f"{listing(lone)} {'has' if len(lone) == 1 else 'have'} no working replica.",
-            [
-                f"After one more failure, no node can take over{f' {slot_names(slots)}' if slots else ''}",
-                f"Not in sync: {listing(others)}" if others else "",
-            ],
-            f"Bring the missing nodes back, or {way}.",
-            [each.id for each in lone],
-            is_warning=True,
-        )
+        return False
+    members = survey.members.values()
+    return any(each.line.primary_id or (each.reading is None and not each.slots) for each in members)
 
 
 def _is_in_sync(survey: Survey, replica: Member) -> bool:
@@ -81,64 +100,112 @@ def _is_in_sync(survey: Survey, replica: Member) -> bool:
 
 
 def durable_shards(survey: Survey) -> Iterator[Finding]:
-    states = {member.id: reading.fields for member, reading in survey.live.items()}
-    for each in find_durable_problems(survey.topology, states):
-        if each.cause != "durable-no-spare":  # that may be the operator's choice
-            yield Finding(
-                each.cause, each.summary, [], each.advice, each.nodes, can_stop_cluster=each.is_outage
-            )
+    """Report the durable shards that have no leader or no write quorum, or whose settings differ."""
+    for problem in find_durable_problems(survey.topology, survey.states):
+        if problem.cause == "durable-no-spare":  # that may be the operator's choice
+            continue
+        yield Finding(
+            problem.cause,
+            survey.with_names(problem.summary),
+            [],
+            survey.with_names(problem.advice),
+            problem.nodes,
+            can_stop_cluster=problem.is_outage,
+            safe_command=problem.safe_command,
+            last_resort=abandon(survey) if problem.lost else None,
+        )
 
 
 def stalled_failovers(survey: Survey) -> Iterator[Finding]:
+    """Explain for each failed primary why none of its replicas has taken over."""
     for primary in survey.owners:
-        peers = survey.peers_of(primary).values()
-        is_displaced = primary.reading is None and "noaddr" in primary.line.flags  # it gets no more pings
-        has_failed = (
-            peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0 for peer in peers
-        )
-        if not (any(has_failed) or (is_displaced and not best_replica(survey, primary))):
+        if not _has_failed(survey, primary):
             continue
-        replicas = [replica for replica in survey.replicas_of(primary) if not is_down(survey, replica)]
-        if not replicas:
-            yield Finding(
-                "no-replica",
-                f"{primary} is marked as failed, and has no running replica.",
-                [f"No other node can serve {slot_names(primary.slots)}"],
-                f"Bring it back. To give up its keys instead: {survey.give_up_command}"
-                if is_down(survey, primary)
-                else "Reconnect it.",
-                [primary.id],
-                can_stop_cluster=True,
-            )
-        for replica in replicas:
-            if replica.reading is not None and not replica.reading.fields.get("durable_obstacle"):
-                yield _obstacle(survey, primary, replica, replica.reading)
+        running = [replica for replica in survey.replicas_of(primary) if not is_down(survey, replica)]
+        if not any(map(has_copy, running)):
+            yield _no_copy(survey, primary, running)
+            continue
+        findings = {
+            replica: _why_not_promoted(survey, primary, replica, replica.reading)
+            for replica in running
+            if replica.reading is not None
+            and has_copy(replica)
+            and "no-term" not in replica.reading.conditions
+        }
+        # Forcing a replica is right only for the newest one, and only if no other can win an election.
+        has_candidate = any(finding.cause == "election" for finding in findings.values())
+        newest = best_replica(survey, primary)
+        for replica, finding in sorted(findings.items(), key=lambda item: item[0] is not newest):
+            may_force = replica is newest and (finding.cause == "election" or not has_candidate)
+            yield finding if may_force else replace(finding, last_resort=None)
 
 
-def _obstacle(survey: Survey, primary: Member, replica: Member, reading: Reading) -> Finding:
-    advice = f"Bring {primary} back, or send CLUSTER FAILOVER FORCE to {replica}."
-    evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
-    refusals: list[str] = []
-    for voter in survey.live.values():
-        refusals += voter.recent(Kind.VOTE_REFUSED, replica.id, _ELECTION_TIMEOUTS * voter.node_timeout)[-1:]
-    outdated = [refusal for refusal in refusals if OUTDATED in refusal]
-    if "nofailover" in replica.line.flags:
-        cause, reason = "failover-disabled", "cluster-replica-no-failover is set, or replica-priority is 0"
-    elif outdated or _is_too_old(reading, evidence):
-        cause, reason = "replica-too-old", "its data is too old"
-        evidence = outdated or [_age_of_data(reading), *evidence]
-        advice += " The latter loses the writes that the replica has missed."
+def _has_failed(survey: Survey, primary: Member) -> bool:
+    """Whether a primary is marked FAIL and still silent, or has lost both its address and its replicas."""
+    for peer in survey.peers_of(primary).values():
+        if peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0:
+            return True
+    is_displaced = primary.reading is None and "noaddr" in primary.line.flags  # it gets no more pings
+    return is_displaced and ("fail" in primary.line.flags or not best_replica(survey, primary))
+
+
+def _no_copy(survey: Survey, primary: Member, empty_replicas: list[Member]) -> Finding:
+    """Report a failed primary whose data is on no running replica."""
+    if empty_replicas:
+        cause = "replica-empty"
+        summary = f"{primary} has failed before {listing(empty_replicas)} received a copy of its data."
     else:
-        cause, reason = "election", "it has not won an election yet"
+        cause = "no-replica"
+        summary = f"{primary} is marked as failed, and has no running replica."
+    is_lost = is_down(survey, primary)
+    return Finding(
+        cause,
+        summary,
+        [f"No other node can serve {slot_names(primary.slots)}"],
+        "Bring it back, or a replica that has its data." if is_lost else "Reconnect it.",
+        [primary.id, *(replica.id for replica in empty_replicas)],
+        can_stop_cluster=True,
+        last_resort=abandon(survey) if is_lost else None,
+    )
+
+
+def _why_not_promoted(survey: Survey, primary: Member, replica: Member, reading: Reading) -> Finding:
+    """Explain why a replica that has a copy has not replaced its failed primary."""
+    evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
+    refusals = []
+    for voter in survey.live.values():
+        seconds = _ELECTION_TIMEOUTS * voter.node_timeout
+        refusals += voter.recent_notes(Kind.VOTE_REFUSED, replica.id, seconds)[-1:]
+    outdated = [refusal.text for refusal in refusals if Tag.OUTDATED in refusal.tags]
+    advice = f"Bring {primary} back."
+    last_resort: LastResort | None = LastResort(
+        f"Only if it cannot return, promote {replica}. This loses the writes that the replica has missed",
+        shell_command("failover", survey.topology.seed, replica, "--force"),
+    )
+    if "nofailover" in replica.line.flags:
+        cause = "failover-disabled"
+        reason = "cluster-replica-no-failover is set, or replica-priority is 0"
+    elif outdated or _is_too_old(reading, evidence):
+        cause = "replica-too-old"
+        reason = "its data is too old"
+        evidence = outdated or [_age_of_data(reading), *evidence]
+    else:
+        cause = "election"
+        reason = "it has not won an election yet"
         advice = "Wait for the next attempt. It needs the votes of a majority."
-        evidence += refusals
+        evidence += [refusal.text for refusal in refusals]
+        last_resort = abandon(survey) if refusals and is_down(survey, primary) else None
     summary = f"{replica} does not take over from {primary}: {reason}."
-    return Finding(cause, summary, evidence, advice, [primary.id, replica.id], can_stop_cluster=True)
+    nodes = [primary.id, replica.id]
+    return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)
 
 
-def _is_too_old(reading: Reading, own_reasons: list[str]) -> bool:
+def _is_too_old(reading: Reading, election_events: list[str]) -> bool:
+    """Whether a replica considers its own data too old for an election."""
+    if has_structured_conditions(reading.fields):
+        return "replica-too-old" in reading.conditions
     if reading.events is not None:
-        return any("cannot take over" in reason for reason in own_reasons)
+        return "replica-too-old" in map(older_servers.infer_replica_condition, election_events)
     limit = _validity_seconds(reading)
     return bool(limit) and not 0 <= reading.number("master_link_down_since_seconds") <= limit
 

@@ -5,16 +5,43 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from shoal.cli.topology.remedies import LastResort
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:
     cause: str
-    """A fixed name, for scripts."""
+    """A stable name, for scripts."""
     summary: str
     evidence: Sequence[str]
     advice: str
+    """What to do. A command that can lose data belongs in `last_resort` instead."""
     nodes: Sequence[str] = ()
+    """The IDs of the nodes that are involved."""
     slots: int = 0
+    """The affected slot set, unless that is simply what `nodes` serve."""
     can_stop_cluster: bool = False
+    """Whether the problem can explain CLUSTERDOWN on other shards too."""
     is_warning: bool = False
     """The nodes work as they should, but a risk or a client needs attention."""
+    safe_command: str = ""
+    """A complete command line that carries out the advice, and loses no data."""
+    last_resort: LastResort | None = None
+    is_symptom: bool = False
+    """Whether an earlier finding explains this one (see root_cause.py)."""
+
+    @property
+    def command(self) -> str:
+        """The one command to run. Empty if the remedy needs a person, or only time."""
+        return self.safe_command or (self.last_resort.command if self.last_resort else "")
+
+    @property
+    def loses_data(self) -> bool:
+        return self.last_resort is not None and not self.safe_command
+
+    @property
+    def full_advice(self) -> str:
+        """The advice and the command, as one paragraph."""
+        if self.safe_command:
+            return f"{self.advice} Run: {self.safe_command}"
+        return f"{self.advice} {self.last_resort}" if self.last_resort else self.advice

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from math import inf
 from statistics import median_high
@@ -10,7 +9,7 @@ from statistics import median_high
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.wording import duration, size
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, Tag
 
 CLOCK_TOLERANCE_SECONDS = 5
 CLOCK_MEMORY_SECONDS = 600
@@ -24,24 +23,31 @@ _DISK_STATUS = {
 
 def disk_errors(survey: Survey) -> Iterator[Finding]:
     for member, reading in survey.live.items():
-        evidence = [text for text in reading.recent(Kind.DISK, member.id) if "snapshot" not in text]
-        if reading.fields.get("rdb_last_bgsave_status") == "err":
-            evidence += [text for text in reading.recent(Kind.DISK, member.id, inf) if "snapshot" in text][
-                -1:
-            ]
+        has_failed_snapshot = reading.fields.get("rdb_last_bgsave_status") == "err"
+        errors = [
+            note for note in reading.recent_notes(Kind.DISK, member.id) if Tag.SNAPSHOT not in note.tags
+        ]
+        if has_failed_snapshot:  # unlike the other errors, this one is recorded only once
+            history = reading.recent_notes(Kind.DISK, member.id, inf)
+            errors += [note for note in history if Tag.SNAPSHOT in note.tags][-1:]
+        evidence = [note.text for note in errors]
         evidence += [text for name, text in _DISK_STATUS.items() if reading.fields.get(name) == "err"]
         if not evidence:
             continue
-        evidence += [text for text in reading.recent(Kind.NO_ELECTION, member.id) if "resign" in text][-1:]
-        if any(re.search("No space left|quota exceeded", text) for text in evidence):
+        if member.slots:
+            evidence += reading.recent(Kind.NO_ELECTION, member.id)[-1:]  # why it has not failed over
+        if any(Tag.NO_SPACE in note.tags for note in errors):
             cause, summary = "disk-full", f"The disk of {member} is full."
             advice = "Free space in its data directory. The node needs no restart."
         else:
             cause, summary = "disk-error", f"{member} cannot write to its disk."
             advice = "Check the free space and the permissions of its data directory. Its log has the error."
-        if reading.fields.get("rdb_last_bgsave_status") == "err":
+        if has_failed_snapshot:
             advice += " Then send it BGSAVE."
-        withholds_votes = any("nodes.conf" in text for text in evidence)
+        withholds_votes = (
+            reading.fields.get("cluster_config_save_status") == "err"
+            or "failed-nodes-conf" in reading.conditions
+        )
         yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
 
 
@@ -71,12 +77,13 @@ def wrong_clocks(survey: Survey) -> Iterator[Finding]:
     tolerance = CLOCK_TOLERANCE_SECONDS + max((each.round_trip for each in survey.live.values()), default=0)
     for member, reading in survey.live.items():
         skew = offsets.get(member, usual) - usual
-        evidence = reading.recent(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
+        jumps = reading.recent_notes(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
+        evidence = [note.text for note in jumps]
         if abs(skew) > tolerance:
             evidence.append(f"It is {duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} other nodes")
         if skew > tolerance:
             cause, state, effect = "clock-ahead", "is ahead", "early"
-        elif any("set back" in text for text in evidence):
+        elif any(Tag.SET_BACK in note.tags for note in jumps):
             cause, state, effect = "clock-set-back", "was set back", "late"
         elif skew < -tolerance:
             cause, state, effect = "clock-set-back", "is behind", "late"

@@ -6,49 +6,73 @@ from collections import Counter
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import abandon
 from shoal.cli.observe.survey import Member, Survey
-from shoal.cluster.layout.planning.steps import IS_BUSY
+from shoal.cli.topology.liveness import down_among
+from shoal.cli.topology.remedies import (
+    shell_command,
+)
 
 _FIELDS = "cluster_layout", "cluster_layout_state", "cluster_layout_step", "cluster_layout_obstacle"
+_OUT_OF_MEMORY = "(OOM)"
+"""The error code with which the target of a migration refuses keys."""
 _STATES = {
     "changing": ("The cluster is on its way to cluster-layout {}.", "Nothing. It goes on by itself."),
     "waiting": (
         "The cluster cannot reach cluster-layout {} yet.",
-        "If this lasts, start the missing nodes or correct the cause. It then goes on by itself.",
+        "If this lasts, correct what it waits for. It then goes on by itself.",
     ),
     "paused": (
         "No step is taken towards cluster-layout {}.",
-        "To go on: CONFIG SET cluster-layout-paused no, on each node that has it.",
+        "End the pause when the maintenance is over.",
     ),
 }
 
 
 def unmet_layout(survey: Survey) -> Iterator[Finding]:
-    """Each node has its own plan. The most common one is not that of a node that is cut off."""
+    """Warn while the cluster differs from its layout.
+
+    Each node has its own plan. The most common one is reported, because a node that is cut off has another.
+    """
     reports = [each.fields for each in survey.live.values() if each.fields.get("cluster_layout")]
     plans = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in reports)
-    for (layout, state, step, obstacle), _ in plans.most_common(1):
-        if state not in _STATES:
-            continue
-        evidence = [step and f"Next step: {step}", obstacle and f"Waiting: {obstacle}"]
-        summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
-        if outsiders := _outsiders(survey):
-            evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
-            advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
-        elif full := [text for text in (obstacle, *_last_failures(survey)) if "(OOM)" in text]:
-            summary, evidence = _STATES["waiting"][0], [*evidence, f"Waiting: {full[0]}"]
-            advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
-        elif obstacle.endswith(IS_BUSY) and _is_migrating(survey):
-            summary, advice = _STATES["changing"]
-            evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
-        elif obstacle.startswith("too few keepers"):
-            summary = "No migration can end, and no durable shard can fail over."
-            advice = "Start the missing keepers. If they are gone for good, remove each with shoal del-node."
-        warnings = {reading.fields.get("cluster_layout_warning") for reading in survey.live.values()}
-        evidence += [f"Warning: {text}" for text in sorted(filter(None, warnings))]
-        yield Finding(
-            "layout", summary.format(layout), evidence, advice, list(survey.members), is_warning=True
-        )
+    if not plans:
+        return
+    layout, state, step, obstacle = max(plans, key=lambda plan: plans[plan])
+    if state not in _STATES:
+        return
+    evidence = [step and f"Next step: {step}", obstacle and f"Waiting: {obstacle}"]
+    summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
+    command = ""
+    last_resort = None
+    if outsiders := _outsiders(survey):
+        evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
+        advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
+    elif state == "paused":
+        command = shell_command("call", survey.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
+    elif errors := [text for text in (obstacle, *_last_failures(survey)) if _OUT_OF_MEMORY in text]:
+        summary = _STATES["waiting"][0]
+        evidence.append(f"Waiting: {errors[0]}")
+        advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
+    elif no_quorum := survey.root.conditions.get("no-record-quorum"):
+        summary = "No migration can end, and no durable shard can fail over."
+        advice = "Start or reconnect the missing keepers of the cluster record."
+        last_resort = abandon(survey) if down_among(survey.topology, no_quorum.nodes) else None
+    elif _is_migrating(survey):
+        summary, advice = _STATES["changing"]
+        evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
+    warnings = {reading.fields.get("cluster_layout_warning") for reading in survey.live.values()}
+    evidence += [f"Warning: {text}" for text in sorted(filter(None, warnings))]
+    yield Finding(
+        "layout",
+        summary.format(layout),
+        evidence,
+        advice,
+        list(survey.members),
+        is_warning=True,
+        safe_command=command,
+        last_resort=last_resort,
+    )
 
 
 def _outsiders(survey: Survey) -> list[Member]:

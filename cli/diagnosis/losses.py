@@ -7,20 +7,20 @@ from collections.abc import Iterator
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 from shoal.cli.topology.zones import zone_warnings
-from shoal.cluster.state.history import EVICTS_FOR_SLOTS, SERVES_EMPTY, Kind
+from shoal.cluster.state.history import Kind, Tag
 
 MEMORY_SECONDS = 24 * 3600
 _EVENTS = (
     (
         "lost-keys",
         Kind.ROLE,
-        SERVES_EMPTY,
+        Tag.SERVES_EMPTY,
         "Start its former replicas with their files. They keep their keys aside, for shoal restore.",
     ),
     (
         "evicted-for-slots",
         Kind.MIGRATION,
-        EVICTS_FOR_SLOTS,
+        Tag.EVICTS,
         "Raise its maxmemory before more slots arrive, or keep more shards.",
     ),
 )
@@ -28,10 +28,8 @@ _EVENTS = (
 
 def lost_keys(survey: Survey) -> Iterator[Finding]:
     for member, reading in survey.live.items():
-        for cause, kind, predicate, advice in _EVENTS:
-            if notes := [
-                text for text in reading.recent(kind, member.id, MEMORY_SECONDS) if predicate in text
-            ]:
+        for cause, kind, tag, advice in _EVENTS:
+            if notes := reading.recent(kind, member.id, MEMORY_SECONDS, tag=tag):
                 summary = f"The shard of {member} may have lost keys in the last 24 hours."
                 yield Finding(cause, summary, notes[-1:], advice, [member.id], is_warning=True)
         if reading.number("rdb_kept_copies"):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
@@ -10,9 +9,19 @@ from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import SILENT_SECONDS, Reading
 from shoal.cli.observe.survey import Member, Survey
-from shoal.cli.observe.wording import duration, listing
-from shoal.cli.topology.liveness import LOGIN_ERROR, cure_for_refusal
-from shoal.cluster.state.history import Kind
+from shoal.cli.observe.wording import duration, listing, slot_names
+from shoal.cli.topology import older_servers
+from shoal.cli.topology.conditions import has_structured_conditions
+from shoal.cli.topology.liveness import remedy_for_refusal
+from shoal.cli.topology.remedies import (
+    LastResort,
+    abandon_lost_nodes,
+    node_command,
+    running_spares,
+    shell_command,
+)
+from shoal.cli.topology.replicas import newest_first
+from shoal.cluster.state.history import Kind, Tag
 
 
 def is_down(survey: Survey, member: Member) -> bool:
@@ -22,14 +31,41 @@ def is_down(survey: Survey, member: Member) -> bool:
     return not any(_hears(peer, member) for peer in survey.peers_of(member).values())
 
 
-def is_gone(survey: Survey, member: Member) -> bool:
+def has_exited(survey: Survey, member: Member) -> bool:
     """Whether its process is not running."""
     return ("Connection refused" in str(member.failure) or bool(member.stranger)) and is_down(survey, member)
 
 
+def has_copy(replica: Member) -> bool:
+    """Whether a failed primary's replica may have its data. One that never finished a sync does not."""
+    reading = replica.reading
+    if reading is None:
+        return True
+    if has_structured_conditions(reading.fields):
+        return "replica-empty" not in reading.conditions
+    if reading.events is None:  # Redis and Valkey report -1 if the link has never been up
+        return bool(reading.node.keys) or reading.fields.get("master_link_down_since_seconds") != "-1"
+    events = reading.recent(Kind.NO_ELECTION, replica.id)
+    return "replica-empty" not in map(older_servers.infer_replica_condition, events)
+
+
 def best_replica(survey: Survey, primary: Member) -> Member | None:
-    running = [replica for replica in survey.replicas_of(primary) if replica in survey.live]
-    return max(running, key=lambda replica: survey.live[replica].number("slave_repl_offset"), default=None)
+    """Return the answering replica that has the most recent copy of a primary's data."""
+    readings = {each: each.reading for each in survey.replicas_of(primary) if each.reading and has_copy(each)}
+    replicas = newest_first([reading.node for reading in readings.values()], survey.states)
+    return survey.members[replicas[0].id] if replicas else None
+
+
+def abandon(survey: Survey, *, also_lost: int = 0) -> LastResort:
+    """Return the forced repair, with all that it would lose. It acts on every shard whose primary is down."""
+    lost_slots = survey.uncovered | also_lost
+    for owner in survey.owners:
+        if is_down(survey, owner) and best_replica(survey, owner) is None:
+            lost_slots |= owner.slots
+    if not lost_slots:
+        return abandon_lost_nodes(survey.topology)
+    loss = f"all keys of {slot_names(lost_slots)}, and any other writes that only those nodes had"
+    return abandon_lost_nodes(survey.topology, loss)
 
 
 def _refuses(member: Member) -> bool:
@@ -89,7 +125,7 @@ def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
                 "node-unreadable",
                 f"{member} seems to run, but does not serve this tool.",
                 [_symptom(member)],
-                cure_for_refusal(str(member.failure))
+                remedy_for_refusal(str(member.failure))
                 or "Wait if it is loading, paused or runs a long command. Otherwise give it the same "
                 "passwords and TLS settings as the other nodes.",
                 [member.id],
@@ -104,22 +140,17 @@ def _node_down(survey: Survey, member: Member) -> Finding:
     peers = survey.peers_of(member)
     flagged = [peer for peer, reading in peers.items() if reading.has_flagged(member.id)]
     silence = max((reading.silence(member.id) for reading in peers.values()), default=0)
-    has_exited = is_gone(survey, member)
-    state = "its process is not running" if has_exited else "it hangs or is cut off"
+    is_stopped = has_exited(survey, member)
+    state = "its process is not running" if is_stopped else "it hangs or is cut off"
     if member.stranger or "noaddr" in member.line.flags:
         state = "another node has taken its address"
         advice = "If its files still exist, start a node with them."
-    elif not has_exited:
+    elif not is_stopped:
         advice = "Check its process, its host and the network."
     elif member.is_local:
         advice = restart_advice(member.announced)
     else:
         advice = "Read its log, and start it again."
-    if not survey.is_cluster and member.line.is_primary and (heir := best_replica(survey, member)):
-        advice += f" No replica takes over by itself. To promote one, send REPLICAOF NO ONE to {heir}."
-    if peers and not member.slots:
-        advice += " A spare replaces it by itself while a majority runs." if survey.keeps_layout else ""
-        advice += f" If it is gone for good: shoal call {survey.topology.seed} CLUSTER FORGET {member.id}"
     return Finding(
         "node-down",
         f"{member} is down: {state}.",
@@ -134,6 +165,27 @@ def _node_down(survey: Survey, member: Member) -> Finding:
         advice,
         [member.id],
         can_stop_cluster=bool(member.slots),
+        last_resort=_go_on_without(survey, member),
+    )
+
+
+def _go_on_without(survey: Survey, member: Member) -> LastResort | None:
+    """Return the command that replaces or removes a dead node, unless that is up to the cluster."""
+    if not survey.is_cluster:
+        successor = best_replica(survey, member)
+        if successor is None or not member.line.is_primary:
+            return None
+        return LastResort(
+            f"No replica takes over by itself. To promote one, send REPLICAOF NO ONE to {successor}. "
+            "This loses the writes that it has missed",
+            node_command(survey.live[successor].node.address, "REPLICAOF", "NO", "ONE"),
+        )
+    is_removable = member.id in survey.root.lines and not (member.slots or survey.replicas_of(member))
+    if not is_removable or not survey.live or running_spares(survey.topology, survey.states):
+        return None
+    return LastResort(
+        "Only if it is gone for good, remove it. The cluster loses that node's copy of the data",
+        shell_command("del-node", survey.topology.seed, member.id),
     )
 
 
@@ -152,12 +204,13 @@ def broken_bus_links(survey: Survey) -> Iterator[Finding]:
 
 
 def _broken_bus(survey: Survey, member: Member, peers: list[Member]) -> Finding:
-    errors = [text for peer in peers for text in survey.live[peer].recent(Kind.BUS, member.id)]
-    errors += [text for peer in peers[:1] for text in survey.live[member].recent(Kind.BUS, peer.id)]
-    if any("cluster-secret" in text for text in errors):
+    errors = [note for peer in peers for note in survey.live[peer].recent_notes(Kind.BUS, member.id)]
+    errors += survey.live[member].recent_notes(Kind.BUS, peers[0].id)
+    tags = {tag for note in errors for tag in note.tags}
+    if Tag.WRONG_SECRET in tags:
         cause, summary = "wrong-password", f"{member} and its peers do not have the same cluster-secret."
         advice = "Set the same cluster-secret on all nodes."
-    elif any(re.search("SSL|TLS|certificate", text) for text in errors):
+    elif Tag.TLS in tags:
         cause, summary = "bus-tls", f"TLS fails between {member} and its peers."
         advice = "Check tls-cluster, the certificates and their CA on both sides."
     else:
@@ -167,20 +220,31 @@ def _broken_bus(survey: Survey, member: Member, peers: list[Member]) -> Finding:
             f"Allow TCP to port {port} from all nodes. If it is open, check cluster-announce-bus-port, "
             "tls-cluster and the network between them."
         )
-    evidence = [f"It answers clients, but not the pings of {listing(peers)}", *errors]
+    evidence = [f"It answers clients, but not the pings of {listing(peers)}", *(note.text for note in errors)]
     nodes = [each.id for each in (member, *peers)]
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=bool(member.slots))
 
 
-def broken_primary_links(survey: Survey) -> Iterator[Finding]:
+def refused_replicas(survey: Survey) -> Iterator[Finding]:
+    """Report the replicas that cannot log in to their primary."""
+    return (each for each in _broken_primary_links(survey) if each.cause == "wrong-password")
+
+
+def unlinked_replicas(survey: Survey) -> Iterator[Finding]:
+    """Report the replicas that have no link to their running primary for any other reason."""
+    return (each for each in _broken_primary_links(survey) if each.cause != "wrong-password")
+
+
+def _broken_primary_links(survey: Survey) -> Iterator[Finding]:
     for replica, reading in survey.live.items():
         primary = survey.members.get(replica.line.primary_id or "")
         if primary is None or is_down(survey, primary):
             continue
         if not reading.is_link_down or reading.number("master_sync_in_progress"):
             continue
-        evidence = reading.recent(Kind.REPLICATION, replica.id)[-1:]
-        is_refused = any(map(LOGIN_ERROR.search, evidence))
+        errors = reading.recent_notes(Kind.REPLICATION, replica.id)[-1:]
+        evidence = [note.text for note in errors]
+        is_refused = any(Tag.LOGIN_REFUSED in note.tags for note in errors)
         if reading.events is None and primary.reading and primary.reading.refuses_logins:
             is_refused, evidence = True, [f"The link is down, and {primary} keeps refusing logins"]
         if is_refused:

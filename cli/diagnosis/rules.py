@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, slots
+from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, root_cause, slots
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.own_reasons import with_own_reasons
+from shoal.cli.diagnosis.node_conditions import with_node_conditions
 from shoal.cli.observe.survey import Survey
 
 # Causes come before their consequences.
@@ -16,19 +16,21 @@ _RULES = (
     reachability.wrong_addresses,
     reachability.broken_bus_links,
     failover.lost_majority,
+    reachability.refused_replicas,
     failover.durable_shards,
     failover.stalled_failovers,
-    reachability.unreadable_nodes,
-    reachability.broken_primary_links,
-    slots.equal_epochs,
     slots.uncovered_slots,
+    reachability.unreadable_nodes,
+    reachability.unlinked_replicas,
+    slots.equal_epochs,
     slots.open_slots,
     slots.stalled_migrations,
     slots.stale_views,
     hosts.full_memory,
     hosts.wrong_clocks,
-    failover.lone_primaries,
+    failover.unreplicated_primaries,
     losses.lost_keys,
+    slots.stray_keys,
     losses.crowded_zones,
     layout.unmet_layout,
     clients.refused_now,
@@ -38,7 +40,7 @@ _AROUND_A_RESTART = ("wrong-address", "bus-blocked")
 
 
 def diagnose(survey: Survey) -> list[Finding]:
-    findings = with_own_reasons(survey, [finding for rule in _RULES for finding in rule(survey)])
+    findings = with_node_conditions(survey, [finding for rule in _RULES for finding in rule(survey)])
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(survey)
     return [with_sentences(finding, survey) for finding in findings]
@@ -61,7 +63,8 @@ class Diagnosis:
         """Call this once for each round."""
         findings, back = diagnose(survey), min(survey.age + 1, _ROUNDS_KEPT)
         earlier = self._rounds[-back] if back <= len(self._rounds) else []
-        self.lasting = [new for new in findings if any(_is_confirmed(new, old) for old in earlier)]
+        confirmed = [new for new in findings if any(_is_confirmed(new, old) for old in earlier)]
+        self.lasting = root_cause.rank(survey, confirmed)
         self.is_certain = len(self.lasting) == len(findings)
         self._rounds.append(findings)
 

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import is_down
+from shoal.cli.diagnosis.reachability import abandon, is_down
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
+from shoal.cli.topology.remedies import (
+    LastResort,
+    node_command,
+    shell_command,
+)
+from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 
 _RESHARD_PAUSE_SECONDS = 10
 
@@ -40,32 +47,84 @@ def equal_epochs(survey: Survey) -> Iterator[Finding]:
 
 
 def uncovered_slots(survey: Survey) -> Iterator[Finding]:
-    if survey.uncovered:
-        yield Finding(
-            "uncovered-slot",
-            f"No node owns {slot_names(survey.uncovered)}.",
-            ["Clients get CLUSTERDOWN for these keys, and with cluster-require-full-coverage for all keys"],
-            _how_to_cover(survey),
-            slots=survey.uncovered,
-            can_stop_cluster=True,
+    """Report the slots that have no owner. The remedy depends on where their keys may be."""
+    if not survey.uncovered:
+        return
+    finding = Finding(
+        "uncovered-slot",
+        f"No node owns {slot_names(survey.uncovered)}.",
+        ["Clients get CLUSTERDOWN for these keys, and with cluster-require-full-coverage for all keys"],
+        "Form a cluster with shoal create, or join one with shoal add-node.",
+        slots=survey.uncovered,
+        can_stop_cluster=True,
+    )
+    has_absent_nodes = len(survey.live) < len(survey.members)
+    if orphans := _orphaned_replicas(survey):
+        advice = (
+            f"Their keys may be on {listing(orphans)}. First send CLUSTER FAILOVER TAKEOVER to the one with "
+            f"the newest data. Only then: {_fix_command(survey)}"
         )
+        yield replace(finding, advice=advice)
+    elif has_absent_nodes or (survey.keeps_layout and not survey.owners):
+        yield replace(finding, advice="Start the nodes that had them.", last_resort=abandon(survey))
+    elif survey.owners:
+        yield replace(finding, advice="Assign an owner.", safe_command=_fix_command(survey))
+    else:
+        yield finding
 
 
-def _how_to_cover(survey: Survey) -> str:
-    """`shoal fix` looks for keys only on primaries."""
+def _orphaned_replicas(survey: Survey) -> list[Member]:
+    """Return the replicas with keys whose primary has no slots. `shoal fix` looks only at primaries."""
     owners = {owner.id for owner in survey.owners}
-    replicas = (each for each, reading in survey.live.items() if each.line.primary_id and reading.node.keys)
-    fix = f"shoal fix {survey.topology.seed}"
-    if holders := [each for each in replicas if each.shard not in owners and survey.live[each].is_link_down]:
-        return (
-            f"Their keys may be on {listing(holders)}. First send CLUSTER FAILOVER TAKEOVER to the one with "
-            f"the newest data. Only then: {fix}"
+    return [
+        member
+        for member, reading in survey.live.items()
+        if member.line.primary_id
+        and member.shard not in owners
+        and reading.node.keys
+        and reading.is_link_down
+    ]
+
+
+def _fix_command(survey: Survey) -> str:
+    return shell_command("fix", survey.topology.seed, "--yes")
+
+
+def stray_keys(survey: Survey) -> Iterator[Finding]:
+    """Warn of the keys that a primary has kept in slots of other shards, for example from an old snapshot."""
+    for member, reading in survey.live.items():
+        condition = reading.conditions.get("stray-keys")
+        if condition is None or not condition.slots or is_resharding(survey, member.id):
+            continue
+        # If a slot's owner is down, or still moves keys here, these may be the only copies.
+        served = sum(owner.slots for owner in survey.owners if owner is not member and owner in survey.live)
+        for slots in open_routes(survey).values():
+            served &= ~slots
+        bounds = _enclosing_ranges(condition.slots, within=served)
+        trim = LastResort(
+            "If the owners have the data, delete the stray keys with TRIMSLOTS. This loses them for good",
+            node_command(reading.node.address, "TRIMSLOTS", "RANGES", len(bounds) // 2, *bounds),
         )
-    if survey.keeps_layout and (not owners or len(survey.live) < len(survey.members)):
-        return f"Start the nodes that had them. To give up their keys instead: {survey.give_up_command}"
-    if owners:
-        return f"Assign an owner: {fix}"
-    return "Form a cluster with shoal create, or join one with shoal add-node."
+        yield Finding(
+            "stray-keys",
+            f"{member} has stale keys in {slot_names(condition.slots)}, which it does not own.",
+            ["No client can read them, but they use memory, and block an atomic migration back to this node"],
+            "List them with CLUSTER GETKEYSINSLOT. If they are the only copies, move them to their owners "
+            "with shoal fix --search-multiple-owners.",
+            [member.id],
+            condition.slots,
+            is_warning=True,
+            last_resort=trim if bounds else None,
+        )
+
+
+def _enclosing_ranges(slots: int, *, within: int) -> list[int]:
+    """Return the first and the last of these slots in each range of `within`, which keeps a command short."""
+    bounds = []
+    for allowed in ranges_of(within):
+        if found := ranges_of(slots & ranges_to_bits([allowed])):
+            bounds += [found[0][0], found[-1][1]]
+    return bounds
 
 
 def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
@@ -80,13 +139,15 @@ def open_slots(survey: Survey) -> Iterator[Finding]:
     for (source, target), slots in open_routes(survey).items():
         if is_resharding(survey, source) or is_resharding(survey, target):
             continue
+        is_reachable = all(owner in survey.live for owner in survey.owners)
         yield Finding(
             "open-slot",
             survey.with_names(f"The move of {slot_names(slots)} from {source} to {target} is still open."),
             ["Clients can get ASK for keys that the source lacks, and TRYAGAIN for several keys"],
-            f"If no reshard is running, finish the move: shoal fix {survey.topology.seed}",
+            "If no reshard is running, finish the move." if is_reachable else "Start the missing primaries.",
             [source, target],
             slots,
+            safe_command=_fix_command(survey) if is_reachable else "",
         )
 
 

@@ -81,7 +81,7 @@ class Monitor:
 
 
 def _problems(findings: Iterable[Finding]) -> list[Problem]:
-    return [Problem(each.summary, [*each.evidence], each.advice) for each in findings]
+    return [Problem(each.summary, [*each.evidence], each.full_advice) for each in findings]
 
 
 def _state(survey: Survey, *, has_problems: bool) -> tuple[str, str]:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from shoal.cli.diagnosis.reachability import is_gone
+from shoal.cli.diagnosis.reachability import has_exited
 from shoal.cli.live.workload import command_title
 from shoal.cli.observe.activity import Activity, percentile
 from shoal.cli.observe.survey import Member, Survey
@@ -92,7 +92,7 @@ def totals_of(survey: Survey, sample: Sample) -> tuple[dict[str, str], dict[str,
     """The totals as text, and what each of the partial ones leaves out."""
     active, primaries = current_activities(survey), survey.primaries
     known = {member for member, reading in survey.live.items() if reading.has_info}
-    running = [each for each in survey.members.values() if not is_gone(survey, each)]
+    running = [each for each in survey.members.values() if not has_exited(survey, each)]
     totals, gaps = {"Nodes up": f"{len(survey.live)} of {len(survey.members)}"}, {}
     for name, value, text, wanted, counted in (
         ("Commands/s", sample.commands, rate, primaries, active),

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from shoal.cli.network.replies import Reply
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
-from shoal.cli.topology.views import NodeEntry
-from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cli.topology import older_servers
+from shoal.cli.topology.views import NodeEntry, parse_slot_ranges
 from shoal.cluster.state import changes
-from shoal.cluster.state.history import CAPACITY, Kind, Note
+from shoal.cluster.state.history import CAPACITY, Kind, Note, Tag
 
 _KINDS = {kind.value: kind for kind in Kind}
 
@@ -35,14 +33,19 @@ def parse_events(reply: Reply, now: float) -> Iterator[NodeEvent]:
         first, last = (now - as_number(fields.get(name)) / 1000 for name in (b"age-ms", b"idle-ms"))
         event_id, cursor = (int(as_number(fields.get(name))) for name in (b"id", b"cursor"))
         if kind in _KINDS and first > 0:
-            note = Note(_KINDS[kind], node, text, _parse_slots(fields.get(b"slots")))
+            tags = _parse_tags(fields[b"tags"]) if b"tags" in fields else older_servers.infer_tags(text)
+            note = Note(_KINDS[kind], node, text, _parse_slots(fields.get(b"slots")), tags)
             first += position * 1e-6  # keeps the node's order within a millisecond
             yield NodeEvent(note, min(first, now), min(last, now), event_id, cursor)
 
 
 def _parse_slots(reply: Reply) -> int:
-    pairs = re.findall(rb"([0-9]{1,5})-([0-9]{1,5})", reply) if isinstance(reply, bytes) else []
-    return ranges_to_bits((int(a), int(b)) for a, b in pairs if int(a) <= int(b) < SLOT_COUNT)
+    return parse_slot_ranges(reply.decode("latin-1")) if isinstance(reply, bytes) else 0
+
+
+def _parse_tags(reply: Reply) -> tuple[Tag, ...]:
+    names = as_text(reply).split()
+    return tuple(tag for tag in Tag if tag in names)
 
 
 def derive_notes(before: Sequence[NodeEntry], after: Sequence[NodeEntry]) -> Iterator[Note]:

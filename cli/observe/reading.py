@@ -12,10 +12,11 @@ from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.fields import as_number
 from shoal.cli.observe.slow_log import SlowCommand, Spike
 from shoal.cli.observe.traffic import HotKey
+from shoal.cli.topology.conditions import Condition, conditions_in
 from shoal.cli.topology.endpoints import EndpointType
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry
-from shoal.cluster.state.history import Kind
+from shoal.cluster.state.history import Kind, Note, Tag
 
 CURRENT_SECONDS = 3
 """A node repeats the event of a lasting problem more often than this."""
@@ -78,6 +79,11 @@ class Reading:
         return {line.id: line for line in self.node.view if line.is_myself or "handshake" not in line.flags}
 
     @property
+    def conditions(self) -> dict[str, Condition]:
+        """The node's active conditions, by code."""
+        return conditions_in(self.fields)
+
+    @property
     def has_info(self) -> bool:
         return "used_memory" in self.fields
 
@@ -127,10 +133,17 @@ class Reading:
         """FAIL is no proof: the flag can come from other nodes, and it outlasts the failure."""
         return self.silence(node_id) > SILENT_SECONDS or self.has_flagged(node_id, ["fail?"])
 
-    def recent(self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS) -> list[str]:
-        """The texts of the events about a node that occurred in the last seconds, oldest first."""
+    def recent(
+        self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS, *, tag: Tag | None = None
+    ) -> list[str]:
+        """Return the texts of `recent_notes`, optionally only of those with a tag."""
+        notes = self.recent_notes(kind, node_id, seconds)
+        return [note.text for note in notes if tag is None or tag in note.tags]
+
+    def recent_notes(self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS) -> list[Note]:
+        """Return the events about a node that occurred in the last seconds, oldest first."""
         return [
-            event.note.text
+            event.note
             for event in self.events or ()
             if event.note.kind is kind and event.note.node == node_id and self.time - event.last < seconds
         ]

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.reading import Reading
+from shoal.cli.topology.conditions import States
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import NodeEntry, Topology
@@ -107,9 +108,8 @@ class Survey:
         return self.root.node.keeps_layout
 
     @property
-    def give_up_command(self) -> str:
-        """Gives the slots of lost shards to the nodes that are left."""
-        return f"shoal fix {self.topology.seed} --fix-with-unreachable-primaries"
+    def states(self) -> States:
+        return {member.id: reading.fields for member, reading in self.live.items()}
 
     def role_of(self, member: Member) -> str:
         if member.id in self.root.node.listed_ids("cluster_witnesses"):

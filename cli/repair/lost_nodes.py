@@ -2,6 +2,7 @@
 
 A replica that answers takes over from its lost primary, so its keys stay. A cluster with a layout also
 forgets the lost nodes, which may be most of its voters, and gets a new shard for each that it has lost.
+Any cluster forgets the lost nodes that a durable shard waits for. The shard goes on with its newest copy.
 """
 
 from __future__ import annotations
@@ -15,10 +16,14 @@ from shoal.cli.network.client import Command
 from shoal.cli.repair.plan import Repair
 from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.conditions import States
 from shoal.cli.topology.discovery import Cluster, expect_text
+from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
 from shoal.cli.topology.liveness import refuse_if_running, running_unread
+from shoal.cli.topology.outages import read_states
+from shoal.cli.topology.replicas import newest_first
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
@@ -78,42 +83,66 @@ async def _read_info(cluster: Cluster) -> dict[str, Mapping[str, str]]:
 
 
 async def plan_rescue(cluster: Cluster) -> Rescue:
-    """Of several replicas, the one with the latest write takes over."""
+    """Choose the replicas to promote, and the lost nodes that the cluster would otherwise wait for."""
     view = cluster.view
-    live, free = {node.id for node in view.nodes}, ALL_SLOTS & ~view.claimed_bits
-    orphans = [n for n in view.replicas if n.line.primary_id not in live and _slots_of_primary(n) & free]
-    info = await _read_info(cluster) if orphans else {}
-    successors, taken = [], view.claimed_bits
-    for node in newest_first(orphans, info):
+    states = await read_states(cluster)
+    successors = _choose_successors(view, states)
+    forgotten = _awaited_by_durable_shards(view, states)
+    if view.nodes[0].keeps_layout:
+        forgotten |= _lost_quorums(view) | _lost_shards(view)
+    elif view.nodes[0].state.get("cluster_voting", "primaries") != "primaries":
+        forgotten |= _lost_quorums(view)
+    return Rescue(successors, sorted(forgotten - _running(view)))
+
+
+def _choose_successors(view: Topology, states: States) -> list[LiveNode]:
+    """Return the replica with the newest data of each absent primary."""
+    answering = {node.id for node in view.nodes}
+    taken = view.claimed_bits
+    orphans = [
+        node
+        for node in view.replicas
+        if node.line.primary_id not in answering and _slots_of_primary(node) & ~taken
+    ]
+    for node in orphans:
+        if node.id not in states:
+            raise CliError(f"cannot read INFO from {node.address}, which may have the newest data")
+    successors = []
+    for node in newest_first(orphans, states):
         if not _slots_of_primary(node) & taken:  # otherwise its view is old, and it would win others' slots
             successors.append(node)
             taken |= _slots_of_primary(node)
-    return Rescue(successors, sorted(_in_the_way(view)) if view.nodes[0].keeps_layout else ())
+    return successors
 
 
-def newest_first(replicas: Sequence[LiveNode], info: Mapping[str, Mapping[str, str]]) -> list[LiveNode]:
-    """Sort replicas by their latest write. `info` has the INFO fields of each, by ID."""
-    has_stamps = all("cluster_data_stamp" in node.state for node in replicas if node.keys)
-
-    def rank(node: LiveNode) -> list[int]:
-        """An AOF brings back a stamp, but no offset."""
-        epoch, _, at_ms = node.state.get("cluster_data_stamp", "").partition("-")
-        texts = *((epoch, at_ms) if has_stamps else ()), info[node.id].get("slave_repl_offset", "")
-        return [node.keys > 0, *(int(text[:20]) if text.isdecimal() else 0 for text in texts), node.keys]
-
-    return sorted(replicas, key=rank, reverse=True)
+def _awaited_by_durable_shards(view: Topology, states: States) -> set[str]:
+    """Return the lost nodes that block a durable shard. One without a primary only needs a takeover."""
+    leaderless = absent_owners(view)
+    problems = find_durable_problems(view, states)
+    return {node for each in problems if leaderless.isdisjoint(each.nodes) for node in each.lost}
 
 
-def _in_the_way(view: Topology) -> set[str]:
-    """The absent nodes that the cluster cannot replace by itself. One that a member reaches is not absent."""
-    lines = [line for node in view.nodes for line in node.view if "handshake" not in line.flags]
-    live = {line.id for line in lines if line.connected and not line.flags & {"fail", "fail?"}}
-    live |= {node.id for node in view.nodes}
+def _running(view: Topology) -> set[str]:
+    """Return the nodes that the tool reaches, or that a member is connected to and does not suspect."""
+    lines = (line for node in view.nodes for line in node.view)
+    heard = {line.id for line in lines if line.connected and not line.flags & {"handshake", "fail", "fail?"}}
+    return heard | {node.id for node in view.nodes}
+
+
+def _lost_quorums(view: Topology) -> set[str]:
+    """Return the members of each list of voters or keepers of which no majority is running."""
+    running = _running(view)
     groups = (node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers"))
-    found = {each for group in groups if 2 * len(group & live) <= len(group) for each in group}
-    primaries = absent_owners(view) - live
-    primaries |= {n.id for n in view.primaries if not n.keys and n.state.get("cluster_state") == "fail"}
-    return (found | primaries | {line.id for line in lines if line.primary_id in primaries}) - live
+    return {node for group in groups if 2 * len(group & running) <= len(group) for node in group}
+
+
+def _lost_shards(view: Topology) -> set[str]:
+    """Return the nodes of the shards whose primary is absent, or has restarted empty and waits."""
+    primaries = absent_owners(view) - _running(view)
+    primaries |= {
+        node.id for node in view.primaries if not node.keys and node.state.get("cluster_state") == "fail"
+    }
+    return primaries | {line.id for node in view.nodes for line in node.view if line.primary_id in primaries}
 
 
 async def carry_out(cluster: Cluster, rescue: Rescue) -> None:

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.liveness import down_among
+from shoal.cli.topology.remedies import (
+    LastResort,
+    abandon_lost_nodes,
+    replica_remedy,
+)
 from shoal.cli.topology.views import LiveNode, Topology
-
-States = Mapping[str, Mapping[str, str]]
-"""The fields of INFO replication, by node id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +22,18 @@ class DurableProblem:
     advice: str
     nodes: Sequence[str]
     is_outage: bool
+    safe_command: str = ""
+    lost: frozenset[str] = frozenset()
+    """The nodes that are down, and that the shard waits for until they return or are forgotten."""
+
+    def last_resort(self, view: Topology) -> LastResort | None:
+        return abandon_lost_nodes(view) if self.lost else None
+
+    def full_advice(self, view: Topology) -> str:
+        """Return the advice and its command, as one paragraph."""
+        if self.safe_command:
+            return f"{self.advice} Run: {self.safe_command}"
+        return f"{self.advice} {self.last_resort(view)}" if self.lost else self.advice
 
     @property
     def fails_check(self) -> bool:
@@ -34,7 +50,7 @@ def find_durable_problems(view: Topology, states: States) -> Iterator[DurablePro
         for node in nodes:
             yield from _waiting_for_term(view, node, states[node.id])
             if node.line.ranges:
-                yield from _missing_replicas(node, states[node.id])
+                yield from _missing_replicas(view, states, node)
 
 
 def needed_replicas(state: Mapping[str, str]) -> int:
@@ -56,41 +72,32 @@ def _disagreement(nodes: Sequence[LiveNode], states: States) -> Iterator[Durable
 
 
 def _waiting_for_term(view: Topology, node: LiveNode, state: Mapping[str, str]) -> Iterator[DurableProblem]:
-    if obstacle := state.get("durable_obstacle"):
-        for line in node.view:
-            if line.is_addressable:
-                obstacle = obstacle.replace(line.id, f"{line.host}:{line.port}")
-        force = (
-            f"run shoal del-node {view.seed} NODE_ID for each"
-            if node.is_primary
-            else "send CLUSTER FAILOVER TAKEOVER to the replica with the greatest durable_marker"
-        )
-        yield DurableProblem(
-            "durable-waiting",
-            f"{node.address} cannot lead its shard in durable mode: {obstacle}.",
-            f"Start or reconnect the other nodes. To go on without them, which can lose writes, {force}.",
-            [node.id, node.line.primary_id or node.id],
-            is_outage=True,
-        )
+    """Report a node that may not lead, because another one may have newer writes or a quorum is missing."""
+    condition = conditions_in(state).get("no-term")
+    if condition is None:
+        return
+    lost = down_among(view, condition.nodes) | _lost_keepers(view, state)
+    names = ", ".join(sorted(lost or condition.nodes)) or "the other nodes"
+    yield DurableProblem(
+        "durable-waiting",
+        _with_addresses(node, f"{node.address} {condition.message}."),
+        _with_addresses(node, f"Start or reconnect {names}, with the data files intact."),
+        [node.id, node.line.primary_id or node.id, *sorted(lost)],
+        is_outage=True,
+        lost=lost,
+    )
 
 
-def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[DurableProblem]:
-    needed, status = needed_replicas(state), state.get("durable_status")
-    replicas = sum(line.primary_id == node.id for line in node.view)
-    add = f"shoal add-node NEW_NODE {node.address} --primary-id {node.address}"
-    if status in ("no-replicas", "unconfirmed") and not state.get("durable_obstacle"):
-        refused = "writes" if status == "no-replicas" else "reads and writes"
-        replace = ", and spares take their seats." if node.keeps_layout else f", and run: {add}"
-        spare = ", or start a spare" if node.state.get("cluster_keepers") else ""
-        yield DurableProblem(
-            "durable-no-replicas",
-            f"{node.address} refuses {refused}, because too few replicas confirm its writes. "
-            f"It needs {needed}.",
-            f"Start or reconnect its replicas{spare}. Or remove the lost ones with shoal del-node{replace}",
-            [node.id],
-            is_outage=True,
-        )
-    elif needed and replicas <= needed:
+def _missing_replicas(view: Topology, states: States, node: LiveNode) -> Iterator[DurableProblem]:
+    """Report a primary that lacks a write quorum, or would after one more failure."""
+    state = states[node.id]
+    needed = needed_replicas(state)
+    replicas = [line.id for line in node.view if line.primary_id == node.id]
+    conditions = conditions_in(state)
+    if state.get("durable_status", "ok") not in ("ok", "recovering") and "no-term" not in conditions:
+        yield _no_write_quorum(view, states, node, replicas)
+    elif needed and len(replicas) <= needed:
+        add = f"shoal add-node NEW_NODE {node.address} --primary-id {node.address}"
         yield DurableProblem(
             "durable-no-spare",
             f"The shard of {node.address} has no spare replica, so writes stop when one node fails.",
@@ -98,6 +105,53 @@ def _missing_replicas(node: LiveNode, state: Mapping[str, str]) -> Iterator[Dura
             [node.id],
             is_outage=False,
         )
+
+
+def _no_write_quorum(
+    view: Topology, states: States, node: LiveNode, replicas: Sequence[str]
+) -> DurableProblem:
+    state = states[node.id]
+    needed = needed_replicas(state)
+    down = down_among(view, replicas)
+    linked = [each for each in replicas if states.get(each, {}).get("master_link_status") == "up"]
+    refused = "reads and writes" if state["durable_status"] == "unconfirmed" else "writes"
+    sentences = [
+        f"{node.address} refuses {refused}, because too few replicas confirm its writes. It needs {needed}.",
+        *(
+            f"{each} is {'down' if each in down else 'not in sync'}."
+            for each in replicas
+            if each not in linked
+        ),
+    ]
+    advice, command = replica_remedy(view, states, node)
+    lost = _lost_keepers(view, state)
+    if down and len(linked) >= needed and not node.listed_ids("cluster_keepers"):
+        # Without a cluster record to fence the lost members, only forgetting them lets others count.
+        advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
+        lost = down
+    return DurableProblem(
+        "durable-no-replicas",
+        _with_addresses(node, " ".join(sentences)),
+        advice,
+        [node.id, *sorted(down | lost)],
+        is_outage=True,
+        safe_command=command,
+        lost=lost,
+    )
+
+
+def _lost_keepers(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
+    """Return the keepers of the cluster record that are down, if the others are no quorum."""
+    condition = conditions_in(state).get("no-record-quorum")
+    return down_among(view, condition.nodes) if condition else frozenset()
+
+
+def _with_addresses(viewer: LiveNode, text: str) -> str:
+    """Replace the IDs in a text with the addresses that a node has for them."""
+    for line in viewer.view:
+        if line.is_addressable:
+            text = text.replace(line.id, str(line.address))
+    return text
 
 
 def durable_replicas(replicas: int) -> int:

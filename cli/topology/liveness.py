@@ -24,14 +24,14 @@ _REFUSALS = {
 _STILL_CONNECTED = "is unreachable from here, but other nodes are still connected to it"
 
 
-def cure_for_refusal(error: str) -> str:
-    """Return advice for a state in which a node cannot be asked for its reasons, or an empty string."""
-    return next((cure for symptom, cure in _REFUSALS.items() if symptom in error), "")
+def remedy_for_refusal(error: str) -> str:
+    """Return advice for a state in which a node cannot be asked for its conditions, or an empty string."""
+    return next((remedy for symptom, remedy in _REFUSALS.items() if symptom in error), "")
 
 
 def is_refusal(error: str) -> bool:
     """Whether the error comes from a node that runs."""
-    return bool(cure_for_refusal(error) or LOGIN_ERROR.search(error) or "password" in error)
+    return bool(remedy_for_refusal(error) or LOGIN_ERROR.search(error) or "password" in error)
 
 
 def running_unread(view: Topology) -> set[str]:
@@ -40,6 +40,11 @@ def running_unread(view: Topology) -> set[str]:
     unread = (line for node in view.nodes for line in node.view if line.id not in answering)
     heard = {line.id for line in unread if line.is_heard}
     return heard | {lost.line.id for lost in view.unreachable if is_refusal(lost.reason)}
+
+
+def down_among(view: Topology, node_ids: Iterable[str]) -> frozenset[str]:
+    """Return those of these nodes that neither the tool nor any other node can reach."""
+    return frozenset(node_ids) - {node.id for node in view.nodes} - running_unread(view)
 
 
 def explain_absence(view: Topology, lost: Unreachable) -> str:

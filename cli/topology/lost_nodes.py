@@ -66,7 +66,7 @@ def lost_node_warnings(view: Topology) -> Iterator[str]:
             advice = _takeover_advice(line)
         elif any(node.keeps_layout for node in view.nodes):
             advice = (
-                f"A spare replaces it by itself. To go on without one: shoal del-node {view.seed} {line.id}"
+                f"The cluster forgets it once it is replaced. If that stalls: shoal why cluster {view.seed}"
             )
         elif view.single_shard is not None:
             advice = (

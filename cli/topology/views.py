@@ -5,6 +5,7 @@ Source: Redis documentation, CLUSTER NODES, "Serialization format".
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -188,6 +189,12 @@ def _parse_slot(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= 5 and int(text) < SLOT_COUNT):
         raise TopologyError(f"{text[:20]!r} is not a slot")
     return int(text)
+
+
+def parse_slot_ranges(text: str) -> int:
+    """Return the slot set of a list such as `0-99 200-200`. Invalid ranges are skipped."""
+    pairs = ((int(first), int(last)) for first, last in re.findall(r"([0-9]{1,5})-([0-9]{1,5})", text))
+    return ranges_to_bits((first, last) for first, last in pairs if first <= last < SLOT_COUNT)
 
 
 def slots_in(ranges: Iterable[SlotRange]) -> Iterator[int]:

@@ -85,13 +85,14 @@ def test_wrong_password_then_replica_too_old_then_majority_lost(nodes):
     configure(nodes, "cluster-node-timeout", 1000)
     first.kill()
     text = expect(["replica-too-old", "node-down"], first.address, third.address)
-    assert f"CLUSTER FAILOVER FORCE to {replica.address}" in text
+    assert f"shoal failover {third.address} {replica.address} --force" in text
     assert "allows 3 seconds" in text
 
     second.kill()
     text = expect(["majority-lost", "replica-too-old", "node-down", "node-down"], "a", third.address)
     assert "2 of the 3 primaries" in text
-    assert f"CLUSTER FAILOVER TAKEOVER to {replica.address}" in text
+    assert f"shoal fix {third.address} --fix-with-unreachable-primaries" in text
+    assert "--force" not in text, "it needs the votes of a majority"
 
 
 @BOTH

@@ -9,6 +9,8 @@ from shoal.cluster.slot_sets import ranges_of
 from shoal.node.server.conditions.condition import Condition, ServerParts, render
 from shoal.node.server.conditions.table import CONDITIONS
 
+INFO_VERSION = 2
+"""Tells tools that they need not infer conditions from other fields, as they must before Shoal 0.5."""
 LOG_INTERVAL_MS = 2000
 """How often the log samples the conditions. Most clear sooner, and are not worth a line."""
 
@@ -24,7 +26,7 @@ def active_conditions(server: ServerParts) -> Iterator[tuple[Condition, str]]:
 def info_lines(server: ServerParts) -> str:
     """Return the body of INFO's section `reasons`."""
     active = list(active_conditions(server))
-    lines = [f"reasons:{len(active)}"]
+    lines = [f"reasons:{len(active)}", f"reasons_version:{INFO_VERSION}"]
     for number, (condition, message) in enumerate(active):
         fields = {
             "name": condition.code,

@@ -1,5 +1,6 @@
-"""Runs the real `shoal why` against simulated nodes."""
+"""Runs the real `shoal why` against simulated nodes, and the command that it prints."""
 
+import shlex
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -7,9 +8,27 @@ from shoal.cli.observe import observer, reader
 from tests.sim.nodes.tool import run_tool
 
 
-def why(cluster, node, **options):
-    """The findings and the cautions, by cause."""
+def explain(cluster, node, **options):
+    """Return the document of `shoal why cluster --json`."""
     clock = SimpleNamespace(time=lambda: cluster.scheduler.now / 1000)
     with patch.object(reader, "time", clock), patch.object(observer, "time", clock):
-        _, document = run_tool(cluster, "why cluster", first=node, **options)
-    return {each["cause"]: each for each in document["cautions"] + document["findings"]}
+        return run_tool(cluster, "why cluster", first=node, **options)[1]
+
+
+def why(cluster, node, **options):
+    """Return the first finding or caution of each cause."""
+    document = explain(cluster, node, **options)
+    return {each["cause"]: each for each in reversed(document["findings"] + document["cautions"])}
+
+
+def run_remedy(cluster, node):
+    """Run the one command that `shoal why` prints, and return its exit status."""
+    document = explain(cluster, node)
+    nodes = {"{}:{}".format(*each.address): each for each in cluster.alive}
+    match shlex.split(document["command"]):
+        case ["shoal", "cli", "-h", host, "-p", port, *words]:
+            cluster.ask(nodes[f"{host}:{port}"], *words)
+            return 0
+        case ["shoal", command, seed, *arguments]:
+            return run_tool(cluster, command, *arguments, first=nodes[seed])[0]
+    raise AssertionError(f"no command for {document['findings']}")

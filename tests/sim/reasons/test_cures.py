@@ -27,7 +27,7 @@ from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
-from tests.sim.reasons.asking import why
+from tests.sim.reasons.asking import run_remedy, why
 from tests.sim.reasons.test_rollouts import filled, replicas
 
 SCENARIOS = []
@@ -120,7 +120,8 @@ def empty_primary_whose_replica_may_not_fail_over():
     cluster, node, replica = start(1, appendonly=False, cluster_replica_no_failover=True)
     node.kill()
     node.start()
-    obey(cluster, replica, (yield cluster, node))
+    yield cluster, node
+    assert run_remedy(cluster, replica) == 0
 
 
 @provokes("cluster-down", shown_as="majority-lost", advice="Bring the missing primaries back")
@@ -177,7 +178,7 @@ def replica_whose_primary_has_lost_its_address():
     primary.start()
 
 
-@provokes("recovering", "data-in-doubt", shown_as="durable-waiting", advice="Start or reconnect")
+@provokes("recovering", "no-term", "data-in-doubt", shown_as="durable-waiting", advice="Start or reconnect")
 def durable_primary_after_a_power_failure():
     cluster, node, replica = start(1, (), cluster_durable_replicas=1)
     replica.kill()
@@ -313,7 +314,8 @@ def single_shard_that_follows_another_server():
 def client_pause():
     cluster, node = lone()
     cluster.ask(node, "CLIENT", "PAUSE", 3_600_000, "WRITE")
-    obey(cluster, node, (yield cluster, node))
+    yield cluster, node
+    run_remedy(cluster, node)
 
 
 @provokes("handing-over", advice="Wait")
@@ -336,6 +338,58 @@ def target_that_dies_in_a_handoff():
     target.kill(loses_power=True)
     yield cluster, node
     target.start()
+
+
+@provokes("no-record-quorum", shown_as="majority-lost", advice="Bring the missing")
+def lost_keepers():
+    fleet = filled(Layout(3, 0))
+    node, *others = fleet.nodes
+    for other in others:
+        other.kill()
+    yield fleet, node
+    for other in others:
+        fleet.restart(other)
+
+
+@provokes("replica-empty", advice="loses all keys of slots 0-")
+def primary_that_dies_before_the_first_sync():
+    cluster, primary = start(0)
+    cluster.ask(primary, "CONFIG", "SET", "repl-diskless-sync-delay", 300)
+    node = cluster.add_node("10.0.9.1")
+    cluster.ask(node, "CLUSTER", "MEET", *primary.address)
+    cluster.run(2000)
+    cluster.ask(node, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run(1000)
+    primary.kill()
+    yield cluster, node
+    assert run_remedy(cluster, node) == 0
+
+
+@provokes("replica-too-old", advice="loses the writes")
+def replica_that_was_cut_off_for_long():
+    cluster, primary, node = start(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
+    cluster.ask(node, "CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+    cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+    cluster.ask(primary, "SET", KEY, "missed")
+    cluster.run(10_000)
+    primary.kill()
+    yield cluster, node
+    assert run_remedy(cluster, node) == 0
+
+
+@provokes("stray-keys", advice="TRIMSLOTS RANGES 1 16000 16383")
+def keys_in_slots_of_another_shard():
+    cluster, node = start(0, (0,))
+    owner = cluster.owner_of(16383)
+    for slot in (16000, 16383):
+        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)
+        cluster.ask_all(node, [("ASKING",), ("SET", tag_of(slot), "stale")])
+    assert not any(active_conditions(node.server))
+    for slot in (16000, 16383):
+        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "STABLE")
+    yield cluster, node
+    run_remedy(cluster, node)
+    assert cluster.ask(node, "KEYS", "*") == [KEY]
 
 
 def test_each_reason_has_a_scenario():

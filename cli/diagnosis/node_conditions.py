@@ -1,0 +1,110 @@
+"""Adds the conditions that the nodes report to what the rules have found.
+
+The rules compare all nodes, and also work for other servers. But only a node knows all its states. So each of
+its conditions becomes a finding, unless a rule has said more about it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import abandon, best_replica, is_down
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.topology.conditions import Condition
+from shoal.cli.topology.remedies import node_command, shell_command
+from shoal.cluster.state.history import Kind
+
+_LEFT_TO_RULES = frozenset({"cluster-down", "replica-empty", "replica-too-old", "stray-keys"})
+_DISK = {"disk-full", "disk-error"}
+_DURABLE = {"durable-waiting", "durable-no-replicas"}
+_LINK = {"node-down", "wrong-password", "replica-link-down"}
+_COVERED_BY = {
+    **dict.fromkeys(["failed-aof", "failed-snapshot", "failed-rewrite", "failed-nodes-conf"], _DISK),
+    **dict.fromkeys(["no-term", "data-in-doubt", "too-few-replicas", "recovering"], _DURABLE),
+    "memory-full": {"memory-full"},
+    "handoff": {"stalled-migration"},
+    "no-record-quorum": {"layout", "majority-lost", "minority"},
+}
+"""For a condition, the causes of the rules that say the same about its node."""
+_OVERRIDES = {
+    "no-cluster-yet": {"uncovered-slot"},
+    "forgotten": {"open-slot", "stale-view", "bus-blocked", "durable-waiting", "stray-keys"},
+    "empty-primary": {"bus-blocked"},
+    "loading-replica": set(),
+    "cannot-keep-copy": {"replica-link-down"},
+    "hung-disk": {"disk-error"},
+}
+"""The conditions that explain all else about a node, with the causes that the rules mistake them for."""
+_CAUSED_BY_PEERS = frozenset({"catching-up", "data-in-doubt", "too-few-replicas", "handoff"})
+"""These follow the rules' findings, which tell what is wrong with the other nodes."""
+
+
+def with_node_conditions(survey: Survey, findings: list[Finding]) -> list[Finding]:
+    """Merge the nodes' conditions into the rules' findings, with causes before their consequences."""
+    causes: list[Finding] = []
+    consequences: list[Finding] = []
+    for member, reading in survey.live.items():
+        conditions = [each for each in reading.conditions.values() if each.code not in _LEFT_TO_RULES]
+        overriding = [each for each in conditions if each.code in _OVERRIDES]
+        for condition in overriding or conditions:
+            mistakes = _findings_about(member, findings, _OVERRIDES.get(condition.code, set()))
+            findings = [each for each in findings if each not in mistakes]
+            if _is_covered(survey, member, condition, findings):
+                continue
+            finding = _as_finding(survey, member, condition)
+            if finding.is_warning or condition.code in _CAUSED_BY_PEERS:
+                consequences.append(finding)
+            else:
+                causes.append(finding)
+    return [*causes, *findings, *consequences]
+
+
+def _findings_about(member: Member, findings: Sequence[Finding], causes: set[str]) -> list[Finding]:
+    return [each for each in findings if each.cause in causes and (member.id in each.nodes or not each.nodes)]
+
+
+def _is_covered(survey: Survey, member: Member, condition: Condition, findings: Sequence[Finding]) -> bool:
+    """Whether a rule has reported the same problem. A broken link may be reported at either end."""
+    if condition.code == "not-in-sync":
+        ends = member, survey.members.get(member.shard, member)
+        return any(_findings_about(end, findings, _LINK) for end in ends)
+    return bool(_findings_about(member, findings, _COVERED_BY.get(condition.code, set())))
+
+
+def _as_finding(survey: Survey, member: Member, condition: Condition) -> Finding:
+    reading = survey.live[member]
+    why_no_failover = reading.recent(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
+    finding = Finding(
+        condition.code,
+        survey.with_names(condition.summary(member)),
+        why_no_failover,
+        condition.remedy,
+        [member.id, *sorted(condition.nodes)],
+        condition.slots,
+        can_stop_cluster=condition.code in _OVERRIDES,
+        is_warning=not (condition.stops_clients or condition.code == "hung-disk"),
+        safe_command=condition.command and node_command(reading.node.address, *condition.command.split()),
+    )
+    return _advise_on_empty_primary(survey, member, finding) if condition.code == "empty-primary" else finding
+
+
+def _advise_on_empty_primary(survey: Survey, primary: Member, finding: Finding) -> Finding:
+    """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
+    missing = [replica.id for replica in survey.replicas_of(primary) if is_down(survey, replica)]
+    successor = best_replica(survey, primary)
+    if successor is not None and survey.live[successor].node.keys:
+        if missing:  # one of them may have newer data, so the choice is the operator's
+            return finding
+        advice = f"If no replica takes over, send CLUSTER FAILOVER FORCE to {successor}, which has the data."
+        command = shell_command("failover", survey.topology.seed, successor, "--force")
+        return replace(finding, advice=advice, safe_command=command)
+    if not (missing and survey.keeps_layout):
+        return finding
+    return replace(
+        finding,
+        advice="Start its replicas, which may have the last copy.",
+        nodes=[primary.id, *missing],
+        last_resort=abandon(survey, also_lost=primary.slots),
+    )

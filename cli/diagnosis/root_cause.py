@@ -1,0 +1,94 @@
+"""Puts the root cause first, and marks the findings that are only its symptoms.
+
+One lost node shows as a failed node, a broken link, a missing replica and an unmet layout. The advice for
+each of these is right on its own, but may not work during the outage. So a symptom gets no command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import has_exited
+from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.topology.remedies import shell_command
+
+_DEGRADED = frozenset(
+    {"node-down", "replica-link-down", "last-copy", "layout", "not-in-sync", "no-primary", "recovering"}
+)
+"""What any outage of a shard brings along."""
+_NO_LEADER = frozenset(
+    {"durable-waiting", "no-replica", "replica-empty", "replica-too-old", "failover-disabled", "election"}
+)
+_NO_QUORUM = frozenset({"catching-up", "no-contact", "data-in-doubt", "uncovered-slot", "stale-view"})
+_SYMPTOMS = {
+    **dict.fromkeys(_NO_LEADER, _DEGRADED | {"durable-waiting", "durable-no-replicas"}),
+    "durable-no-replicas": _DEGRADED,
+    "empty-primary": _DEGRADED | _NO_LEADER,
+    "majority-lost": _DEGRADED | _NO_LEADER | _NO_QUORUM | {"durable-no-replicas"},
+}
+"""For each cause of an outage, the causes that it explains in the same shards."""
+
+
+def rank(survey: Survey, findings: Sequence[Finding]) -> list[Finding]:
+    """Sort the findings: those about an outage, then other problems, then warnings.
+
+    Within each group they keep the order of the rules, in which causes come before their consequences.
+    """
+    unserved = {owner.id for owner in survey.owners if not _is_serving(owner)}
+
+    def priority(finding: Finding) -> tuple[bool, bool]:
+        is_about_outage = _shards(survey, finding) & unserved or finding.slots & survey.uncovered
+        return finding.is_warning, not (is_about_outage or finding.cause == "majority-lost")
+
+    ranked = []
+    root_causes: list[Finding] = []
+    for finding in sorted(findings, key=priority):
+        if any(_explains(survey, root, finding) for root in root_causes):
+            ranked.append(replace(finding, is_symptom=True, safe_command="", last_resort=None))
+            continue
+        ranked.append(_prefer_restart(survey, finding))
+        if finding.cause in _SYMPTOMS:
+            root_causes.append(finding)
+    return ranked
+
+
+def next_action(findings: Sequence[Finding]) -> Finding | None:
+    """Choose the finding whose command to run next, preferring one that loses no data.
+
+    During an outage, a command that would only tidy up elsewhere is not offered.
+    """
+    outages = [each for each in findings if each.can_stop_cluster]
+    candidates = [findings[0], *outages] if outages else findings
+    return min((each for each in candidates if each.command), key=lambda each: each.loses_data, default=None)
+
+
+def _is_serving(owner: Member) -> bool:
+    """Whether a primary has no outage of its own. Any other shard can take the whole cluster down."""
+    if owner.reading is None:
+        return False
+    return not any(
+        each.is_outage for code, each in owner.reading.conditions.items() if code != "cluster-down"
+    )
+
+
+def _shards(survey: Survey, finding: Finding) -> set[str]:
+    return {survey.members[node].shard for node in finding.nodes if node in survey.members}
+
+
+def _explains(survey: Survey, root: Finding, finding: Finding) -> bool:
+    if finding.cause == "rollout":  # a spare is not ready while any shard is degraded
+        return True
+    is_related = root.cause == "majority-lost" or _shards(survey, root) & _shards(survey, finding)
+    return bool(is_related) and finding.cause in _SYMPTOMS[root.cause]
+
+
+def _prefer_restart(survey: Survey, finding: Finding) -> Finding:
+    """Advise restarting a dead node of `shoal up`, which loses nothing, instead of abandoning it."""
+    if finding.cause in _SYMPTOMS or finding.cause == "node-down":
+        for node in finding.nodes:
+            member = survey.members.get(node)
+            if member is not None and member.is_local and has_exited(survey, member) and not member.stranger:
+                return replace(finding, safe_command=shell_command("restart", member.announced.port))
+    return finding

@@ -1,0 +1,74 @@
+"""The conditions that a node reports in INFO reasons. The tool need not know one to report it. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import count
+from typing import NamedTuple
+
+from shoal.cli.topology import older_servers
+from shoal.cli.topology.views import parse_slot_ranges
+
+States = Mapping[str, Mapping[str, str]]
+"""The fields of INFO and CLUSTER INFO, by node ID."""
+
+_FIELDS = ("name", "stops", "text", "cure", "nodes", "slots", "command")
+_CONFIGURED_LIMITS = frozenset({"memory-full", "max-clients", "outside-primary"})
+"""With these, a node works as it was set up to."""
+
+
+class Condition(NamedTuple):
+    """One active condition. `shoal.node.server.conditions.condition` explains the fields."""
+
+    code: str
+    stops: str
+    message: str
+    remedy: str
+    nodes: frozenset[str]
+    slots: int
+    command: str
+
+    @property
+    def stops_clients(self) -> bool:
+        return self.stops not in ("rollout", "upkeep")
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether a primary with this condition serves no keys, or completes no writes."""
+        return self.stops_clients and self.code not in _CONFIGURED_LIMITS
+
+    def summary(self, node: object) -> str:
+        states = {"keys": "serves no keys", "rollout": "is not ready"}
+        return f"{node} {states.get(self.stops, 'is not in full service')}: {self.message}."
+
+
+def conditions_in(fields: Mapping[str, str]) -> dict[str, Condition]:
+    """Return a node's conditions by code, causes first."""
+    rows = list(_reported_rows(fields))
+    if not has_structured_conditions(fields):
+        rows += older_servers.infer_conditions(fields)
+    return {row["name"]: _parse(row) for row in rows}
+
+
+def has_structured_conditions(fields: Mapping[str, str]) -> bool:
+    """Whether the node reports conditions with their subjects, as Shoal does since 0.5."""
+    return "reasons_version" in fields
+
+
+def _reported_rows(fields: Mapping[str, str]) -> Iterator[dict[str, str]]:
+    for number in count():
+        if f"reason{number}_name" not in fields:
+            return
+        yield {name: fields.get(f"reason{number}_{name}", "") for name in _FIELDS}
+
+
+def _parse(row: Mapping[str, str]) -> Condition:
+    return Condition(
+        code=row["name"],
+        stops=row["stops"],
+        message=row["text"],
+        remedy=row["cure"],
+        nodes=frozenset(row.get("nodes", "").split()),
+        slots=parse_slot_ranges(row.get("slots", "")),
+        command=row.get("command", ""),
+    )

@@ -1,0 +1,70 @@
+"""Finds the shards whose primary answers, but serves no keys or completes no writes.
+
+The slot map cannot show such an outage, so `shoal check` and `shoal fix` also read the nodes' conditions.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+import trio
+
+from shoal.cli.console.output import Json
+from shoal.cli.errors import CliError
+from shoal.cli.tasks import for_each
+from shoal.cli.topology.conditions import Condition, States, conditions_in
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.info import read_info
+from shoal.cli.topology.readiness import read_state
+from shoal.cli.topology.views import LiveNode, Topology
+
+GRACE_SECONDS = 3.0
+"""Outlasts the pause of a failover, and the two seconds for which a restarted primary refuses clients."""
+_POLL_SECONDS = 0.25
+
+
+class Outage(NamedTuple):
+    primary: LiveNode
+    condition: Condition
+
+    def __str__(self) -> str:
+        return f"{self.condition.summary(self.primary.address)} See shoal why {self.primary.address}"
+
+    def describe(self) -> Json:
+        return {"node": self.primary.id, "cause": self.condition.code, "slots": self.primary.line.ranges}
+
+
+async def read_states(cluster: Cluster) -> States:
+    """Read the replication state and the conditions of each node that lets this user run INFO."""
+    states: dict[str, dict[str, str]] = {}
+
+    async def read(node: LiveNode) -> None:
+        with suppress(CliError):
+            link = cluster.connection(node.id)
+            states[node.id] = await read_state(link) | await read_info(link, "reasons")
+
+    await for_each(cluster.view.nodes, read)
+    return states
+
+
+def find_outages(view: Topology, states: States) -> list[Outage]:
+    """Return the first condition that stops each owner of slots."""
+    outages = []
+    for node in view.primaries:
+        conditions = conditions_in(states.get(node.id, node.state)).values()
+        stopping = [condition for condition in conditions if condition.is_outage]
+        if node.line.ranges and stopping:
+            outages.append(Outage(node, stopping[0]))
+    return outages
+
+
+async def wait_for_service(cluster: Cluster, seconds: float) -> States:
+    """Reload the cluster until it has no outage, or the time is up. Return the last states."""
+    deadline = trio.current_time() + seconds
+    while True:
+        states = await read_states(cluster)
+        if not find_outages(cluster.view, states) or trio.current_time() >= deadline:
+            return states
+        await trio.sleep(_POLL_SECONDS)
+        await cluster.load()

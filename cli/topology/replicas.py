@@ -1,0 +1,29 @@
+"""Ranks the replicas that could replace a primary. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.views import LiveNode
+
+
+def newest_first(replicas: Sequence[LiveNode], states: States) -> list[LiveNode]:
+    """Sort replicas by their latest write.
+
+    The data stamp counts before the replication offset, because an AOF restores only the stamp.
+    """
+    has_stamps = all("cluster_data_stamp" in node.state for node in replicas if node.keys)
+
+    def rank(node: LiveNode) -> tuple[bool, bool, tuple[int, int], int, int]:
+        state = states[node.id]
+        has_copy = "replica-empty" not in conditions_in(state)  # otherwise its keys are another shard's
+        epoch, _, at_ms = node.state.get("cluster_data_stamp", "").partition("-")
+        stamp = (_number(epoch), _number(at_ms)) if has_stamps else (0, 0)
+        return has_copy, node.keys > 0, stamp, _number(state.get("slave_repl_offset", "")), node.keys
+
+    return sorted(replicas, key=rank, reverse=True)
+
+
+def _number(text: str) -> int:
+    return int(text[:20]) if text.isdecimal() else 0

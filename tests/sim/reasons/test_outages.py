@@ -1,0 +1,120 @@
+"""`check`, `fix` and `why` agree with clients about an outage, and the printed command ends it."""
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from shoal.node.server.conditions import reporting
+from tests.sim.durable.test_durable import KEY
+from tests.sim.failover.test_resignation import start
+from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.tool import run_tool
+from tests.sim.reasons.asking import explain, run_remedy, why
+from tests.sim.reasons.test_rollouts import filled
+
+FIRST_KEY = tag_of(0)
+FORCE = ("--fix-with-unreachable-primaries", "--yes")
+
+
+def shard_of(cluster, slot=0):
+    primary = cluster.owner_of(slot)
+    ids = {replica.id for replica in primary.view.myself.replicas}
+    return primary, *(node for node in cluster.alive if node.id in ids)
+
+
+def power_failure(cluster, lost):
+    """All nodes lose power after their last fsync, and all but one return."""
+    cluster.run(2000)
+    for node in cluster.nodes:
+        node.kill(loses_power=True)
+    for node in cluster.nodes:
+        if node is not lost:
+            node.start()
+
+
+def blocked_shard():
+    fleet = filled(Layout(2, 1), cluster_durable_replicas=1)
+    primary, replica = shard_of(fleet)
+    power_failure(fleet, lost=replica)
+    fleet.wipe(replica)
+    return fleet, primary
+
+
+def assert_serves(cluster, key=FIRST_KEY, value="value"):
+    assert cluster.ask(cluster.owner_of(0), "GETSET", key, "new") == value
+    assert run_tool(cluster, "check")[0] == 0
+
+
+def test_a_shard_that_waits_for_a_replaced_member_fails_check_and_fix_until_the_printed_command_has_run():
+    fleet, primary = blocked_shard()
+    fleet.run(5000)
+    for command in (["check"], ["fix"], ["fix", *FORCE, "--dry-run"]):
+        status, document = run_tool(fleet, *command)
+        assert (status, document["sound"]) == (1, False)
+        assert [each["node"] for each in document["outages"]] == [primary.id]
+    document = explain(fleet, primary)
+    (root,) = (each for each in document["findings"] + document["cautions"] if not each["is_symptom"])
+    assert root is document["findings"][0] and root["cause"] == "durable-waiting"
+    assert document["loses_data"] and root["advice"].index("Start") < root["advice"].index("loses")
+    assert run_remedy(fleet, primary) == 0
+    assert_serves(fleet)
+
+
+def test_the_awaited_member_of_an_earlier_release_comes_from_its_message(monkeypatch):
+    monkeypatch.setattr(reporting, "info_lines", lambda server: "")
+    fleet, primary = blocked_shard()
+    fleet.run(5000)
+    run_remedy(fleet, primary)
+    assert_serves(fleet.settle())
+
+
+def test_allowed_data_loss_waits_until_the_member_is_replaced_and_keeps_the_surviving_copy():
+    fleet = filled(Layout(2, 1), cluster_durable_replicas=1, cluster_allow_data_loss=True)
+    primary, replica = shard_of(fleet)
+    power_failure(fleet, lost=replica)
+    fleet.run(6000)
+    assert replica.id in primary.view.nodes
+    fleet.wipe(replica)
+    assert_serves(fleet.settle())
+
+
+@pytest.mark.parametrize("lost", [0, 1], ids=["primary", "replica"])
+def test_the_command_unblocks_a_durable_shard_without_a_layout(lost):
+    cluster, *shard = start(2, (1, 1), cluster_durable_replicas=1)
+    power_failure(cluster, lost=shard[lost])
+    cluster.run(6000)
+    assert run_remedy(cluster, shard[2]) == 0
+    assert_serves(cluster, KEY, "before")
+
+
+@pytest.mark.parametrize("survivor", [0, 1], ids=["primary", "replica"])
+def test_the_command_restores_the_quorum_of_voting_replicas(survivor):
+    cluster, *shard = start(2, (), cluster_replicas_vote=True)
+    node = shard.pop(survivor)
+    for other in shard:
+        other.kill()
+    cluster.run(4000)
+    assert run_remedy(cluster, node) == 0
+    assert_serves(cluster, KEY, "before")
+
+
+def test_a_forced_repair_fails_while_no_replica_can_confirm_and_a_spare_is_asked_for_only_once():
+    fleet = filled(Layout(2, 1), cluster_durable_replicas=1)
+    primary, replica = shard_of(fleet)
+    fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "yes")
+    replica.kill()
+    fleet.run(3000)
+    assert run_tool(fleet, "fix", *FORCE)[0] == 1
+    document = explain(fleet, primary)
+    assert "start a spare" in document["findings"][0]["advice"] and not document["command"]
+    fleet.add()
+    fleet.run(3000)
+    assert "start a spare" not in str(why(fleet, primary))
+    assert run_remedy(fleet, primary) == 0
+    assert_serves(fleet.settle())
+
+
+def test_only_a_lasting_pause_fails_the_check():
+    cluster, node = start(0, ())
+    for pause_ms, status in ((1000, 0), (60_000, 1)):
+        cluster.ask(node, "CLIENT", "PAUSE", pause_ms, "WRITE")
+        assert run_tool(cluster, "check")[0] == status
