@@ -11,7 +11,7 @@ from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
-from shoal.cli.topology.conditions import has_structured_conditions
+from shoal.cli.topology.conditions import has_structured_conditions, subjects_of
 from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.remedies import (
     LastResort,
@@ -96,6 +96,10 @@ def _expects_replicas(survey: Survey) -> bool:
 
 
 def _is_in_sync(survey: Survey, replica: Member) -> bool:
+    """Whether a replica follows its primary. Its own link can look fine while its primary sees it stall."""
+    primary = survey.members.get(replica.shard)
+    if primary and primary.reading and replica.id in subjects_of(primary.reading.fields, "stalled-replica"):
+        return False
     return not is_down(survey, replica) if replica.reading is None else not replica.reading.is_link_down
 
 

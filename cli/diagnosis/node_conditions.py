@@ -22,7 +22,10 @@ _DURABLE = {"durable-waiting", "durable-no-replicas"}
 _LINK = {"node-down", "wrong-password", "replica-link-down"}
 _COVERED_BY = {
     **dict.fromkeys(["failed-aof", "failed-snapshot", "failed-rewrite", "failed-nodes-conf"], _DISK),
-    **dict.fromkeys(["no-term", "data-in-doubt", "too-few-replicas", "recovering"], _DURABLE),
+    **dict.fromkeys(
+        ["no-term", "stalled-writes", "data-in-doubt", "too-few-replicas", "recovering"], _DURABLE
+    ),
+    "stalled-replica": _DURABLE,
     "memory-full": {"memory-full"},
     "handoff": {"stalled-migration"},
     "no-record-quorum": {"layout", "majority-lost", "minority"},
@@ -80,7 +83,7 @@ def _as_finding(survey: Survey, member: Member, condition: Condition) -> Finding
         condition.code,
         survey.with_names(condition.summary(member)),
         why_no_failover,
-        condition.remedy,
+        survey.with_names(condition.remedy),
         [member.id, *sorted(condition.nodes)],
         condition.slots,
         can_stop_cluster=condition.code in _OVERRIDES,

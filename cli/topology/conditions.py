@@ -50,6 +50,12 @@ def conditions_in(fields: Mapping[str, str]) -> dict[str, Condition]:
     return {row["name"]: _parse(row) for row in rows}
 
 
+def subjects_of(fields: Mapping[str, str], code: str) -> frozenset[str]:
+    """Return the IDs of the nodes that a condition is about. There are none unless it is active."""
+    condition = conditions_in(fields).get(code)
+    return condition.nodes if condition else frozenset()
+
+
 def has_structured_conditions(fields: Mapping[str, str]) -> bool:
     """Whether the node reports conditions with their subjects, as Shoal does since 0.5."""
     return "reasons_version" in fields

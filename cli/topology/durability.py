@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.conditions import States, conditions_in, subjects_of
 from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.remedies import (
     LastResort,
@@ -113,19 +113,22 @@ def _no_write_quorum(
     state = states[node.id]
     needed = needed_replicas(state)
     down = down_among(view, replicas)
-    linked = [each for each in replicas if states.get(each, {}).get("master_link_status") == "up"]
-    refused = "reads and writes" if state["durable_status"] == "unconfirmed" else "writes"
-    sentences = [
-        f"{node.address} refuses {refused}, because too few replicas confirm its writes. It needs {needed}.",
-        *(
-            f"{each} is {'down' if each in down else 'not in sync'}."
-            for each in replicas
-            if each not in linked
-        ),
-    ]
+    stalled = subjects_of(state, "stalled-replica")
+    effect = "refuses reads and writes" if state["durable_status"] == "unconfirmed" else "refuses writes"
+    if "stalled-writes" in conditions_in(state):
+        effect = "holds new writes back"
+    sentences = [f"{node.address} {effect}, because too few replicas confirm its writes. It needs {needed}."]
+    linked = 0
+    for replica in replicas:
+        if replica in down:
+            sentences.append(f"{replica} is down.")
+        elif replica in stalled:
+            sentences.append(f"{replica} is running, but its replication makes no progress.")
+        elif states.get(replica, {}).get("master_link_status") == "up":
+            linked += 1
     advice, command = replica_remedy(view, states, node)
     lost = _lost_keepers(view, state)
-    if down and len(linked) >= needed and not node.listed_ids("cluster_keepers"):
+    if down and linked >= needed and not node.listed_ids("cluster_keepers"):
         # Without a cluster record to fence the lost members, only forgetting them lets others count.
         advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
         lost = down
@@ -142,8 +145,7 @@ def _no_write_quorum(
 
 def _lost_keepers(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
     """Return the keepers of the cluster record that are down, if the others are no quorum."""
-    condition = conditions_in(state).get("no-record-quorum")
-    return down_among(view, condition.nodes) if condition else frozenset()
+    return down_among(view, subjects_of(state, "no-record-quorum"))
 
 
 def _with_addresses(viewer: LiveNode, text: str) -> str:

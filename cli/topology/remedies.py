@@ -7,7 +7,7 @@ import shlex
 from typing import NamedTuple
 
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.conditions import States, conditions_in, subjects_of
 from shoal.cli.topology.views import LiveNode, Topology
 
 _REPLICA_FIELD = re.compile(r"slave\d+")
@@ -62,12 +62,16 @@ def replica_remedy(view: Topology, states: States, primary: LiveNode) -> tuple[s
     """
     state = states.get(primary.id, {})
     links = (value for name, value in state.items() if _REPLICA_FIELD.fullmatch(name))
-    if any("state=online" not in link.split(",") for link in links):
+    running = {replica.id for replica in view.replicas_of(primary.id)}
+    is_syncing = any("state=online" not in link.split(",") for link in links)
+    if is_syncing and running - subjects_of(state, "stalled-replica"):
         return "Wait: a replica is receiving its full sync.", ""
     reconnect = "Start or reconnect its replicas"
+    if running:
+        reconnect = "Check its replicas' logs and disks, and the network to its client port"
     if not primary.keeps_layout:
         add = f"shoal add-node NEW_NODE {primary.address} --primary-id {primary.address}"
-        return f"{reconnect}, or add one with {add}.", ""
+        return f"{reconnect}, or add a replica with {add}.", ""
     if conditions_in(state).keys() & {"no-term", "no-record-quorum"}:
         return f"{reconnect}. A spare cannot help while the shard waits for missing nodes.", ""
     spares = running_spares(view, states)

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import IF_GONE
+from shoal.node.server.conditions import subjects
 from shoal.node.server.conditions.condition import ServerParts
-from shoal.node.server.conditions.subjects import find_stray_slots
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.link_login import DENIED
 from shoal.node.server.state.link_proof import DIFFERENT
@@ -190,9 +190,7 @@ def in_doubt(server: ServerParts) -> str:
 
 @in_cluster
 def stalled_replicas(server: ServerParts, cluster: ClusterMode) -> str:
-    """Name the replicas that make no progress, although the cluster has not marked them FAIL."""
-    stalled = cluster.machine.stalled_replicas & cluster.view.nodes.keys()
-    names = ", ".join(node_id for node_id in sorted(stalled) if not cluster.view.nodes[node_id].fail)
+    names = ", ".join(subjects.stalled_replicas(server))
     return names and f"replication makes no progress to {names}"
 
 
@@ -228,7 +226,7 @@ def overdue_handoff(server: ServerParts) -> str:
 
 
 def stray_keys(server: ServerParts) -> str:
-    has_strays = next(find_stray_slots(server), None) is not None
+    has_strays = next(subjects.find_stray_slots(server), None) is not None
     return "has keys of slots that other shards serve" if has_strays else ""
 
 

@@ -20,6 +20,14 @@ def unreachable_keepers(server: ServerParts) -> frozenset[str]:
     return view.record.keepers.ids - {node.id for node in view.nodes.values() if node.is_working}
 
 
+def stalled_replicas(server: ServerParts) -> list[str]:
+    """Return the replicas that make no progress, although the cluster has not marked them FAIL."""
+    assert server.cluster is not None
+    nodes = server.cluster.view.nodes
+    stalled = server.cluster.machine.stalled_replicas & nodes.keys()
+    return [node_id for node_id in sorted(stalled) if not nodes[node_id].fail]
+
+
 def stray_slots(server: ServerParts) -> int:
     return bits_of(find_stray_slots(server))
 

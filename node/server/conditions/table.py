@@ -76,7 +76,7 @@ CONDITIONS = (
 
     Condition(
         "stalled-replica", Stops.BACKGROUND, messages.stalled_replicas, _FIX_REPLICAS,
-        when=lambda g: g.is_primary),
+        when=lambda g: g.is_primary, nodes=subjects.stalled_replicas),
 
     # These leave a primary ready. Its pops wait, and a load balancer would close their connections.
     Condition("no-term", Stops.SOME, messages.no_term, _START_SHARD, nodes=subjects.awaited_members),
@@ -85,7 +85,8 @@ CONDITIONS = (
         when=lambda g: g.durability_problem, health=health.without_replicas)),
     Condition(
         "stalled-writes", Stops.SOME, "new writes wait, because the replicas confirm nothing", _FIX_REPLICAS,
-        when=lambda g: g.confirmations_stalled, health=health.without_replicas),
+        when=lambda g: g.confirmations_stalled, health=health.without_replicas,
+        nodes=subjects.stalled_replicas),
     (TOO_FEW_REPLICAS := Condition(
         "too-few-replicas", Stops.SOME, messages.too_few_replicas, messages.replicas_remedy,
         when=lambda g: g.is_primary and (g.lacks_durable_replicas or g.lacks_good_replicas),

@@ -294,7 +294,7 @@ def durable_shard_without_its_replica():
     fleet.add()
 
 
-@provokes("stalled-writes", "stalled-replica", advice="network")
+@provokes("stalled-writes", "stalled-replica", shown_as="durable-no-replicas", advice="network")
 def replication_link_that_stalls():
     cluster, node, replica = start(1, (), cluster_durable_replicas=1)
     cut_replication(cluster, node, replica)

@@ -1,17 +1,16 @@
 """A full node with shared state takes the login, and refuses the pipeline that follows."""
 
-from functools import partial
-
 import pytest
 
 from shoal.cli.errors import CliError
+from shoal.cli.network.client import Credentials
 from tests.sim.nodes import tool
 from tests.sim.reasons.asking import why
 from tests.sim.shared_state.sharing import Sharing
 
 
 def test_the_tool_names_maxclients(monkeypatch):
-    monkeypatch.setattr(tool, "Credentials", partial(tool.Credentials, password="pw"))
+    monkeypatch.setattr(tool, "Credentials", lambda password: Credentials(password="pw"))
     cluster = Sharing(requirepass="pw")
     cluster.connect(cluster.nodes[1]).send(("AUTH", "pw"), ("CONFIG", "SET", "maxclients", 1))
     cluster.run(100)
