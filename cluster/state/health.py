@@ -20,7 +20,7 @@ class Health(IntEnum):
     STUCK = 3
     """A script has run for longer than a command may."""
     DISK_ERROR = 4
-    """It cannot write its AOF, or its snapshots fail and that stops writes."""
+    """Its disk hangs, it cannot write its AOF, or its snapshots fail and that stops writes."""
     UNSAVED = 5
     """It cannot save nodes.conf, so it neither votes nor promises a term."""
     CUT_OFF = 6

@@ -108,7 +108,13 @@ class ClusterDriver:
         cluster = self.server.cluster
         assert cluster is not None
         self._links = bus.links
-        self._heartbeat = Heartbeat(cluster.settings, bus.send_heartbeat, lambda: self.server.host.is_asleep)
+        self._heartbeat = Heartbeat(
+            cluster.settings,
+            bus.send_heartbeat,
+            lambda: self.server.host.is_asleep,
+            self._system.blocking_io,
+            saves.log.warning,
+        )
         if self._system.needs_heartbeat:
             self._heartbeat.start()
         while True:

@@ -29,6 +29,7 @@ from shoal.cluster.effects import (
 from shoal.cluster.events import PublishToCluster
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.disk.disk_monitor import DiskMonitor
 from shoal.node.runtime.disk.disk_sync_io import DiskSyncIo
 from shoal.node.runtime.disk.kept_copies import KeptCopies
 from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
@@ -135,9 +136,11 @@ class NodeRuntime:
             server, log, self.snapshots, append_only.directory.disk, self._start_task
         )
         self.kept_copies = KeptCopies(server, log, append_only.directory.disk, self._start_task)
+        self._disk_monitor = DiskMonitor(server, append_only.directory.disk, self._start_task)
         self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
+        self._has_stopped = False
         self.rest = Rest(server, system, self._has_periodic_work, self._end_rest)
         self._cron_wanted, self._last_cron_ms = self.system.Event(), 0
         self._deferred_saves: deque[Session] = deque()
@@ -174,6 +177,7 @@ class NodeRuntime:
             nursery.start_soon(self._run_cron)
             nursery.start_soon(Defragmenter(self.server).run, self.rest)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
+            nursery.start_soon(self._exit_despite_hung_disk)
             if sockets.http:
                 self._serve_http(sockets.http)
             self.log.notice("Server initialized")
@@ -191,6 +195,14 @@ class NodeRuntime:
                 links = self._simulate_partition, self.primary_connection
                 await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
         return self.exit_status
+
+    async def _exit_despite_hung_disk(self) -> None:
+        """End the process after `stop` if the disk hangs, because trio would wait for the blocked threads."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            if self.server.context.disk_watch.is_hung:
+                os._exit(self.exit_status if self._has_stopped else 1)
 
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
         """Start what the first client and loading depend on. A standalone node has nothing of that kind."""
@@ -353,6 +365,7 @@ class NodeRuntime:
             self._review_rest()
             if self.rest.is_resting or (self.rest.is_idle and has_slept_long):
                 self._acknowledge_early()
+            self._disk_monitor.tick()
             self.reactor.turn([])
             self.shutdown.tick()
             self.append_only.tick()
@@ -380,7 +393,12 @@ class NodeRuntime:
             link.acknowledge()  # the next tick would be too late
 
     def _has_periodic_work(self) -> bool:
-        return bool(self._deferred_saves) or self.shutdown.has_begun or self.migrations.is_running
+        return (
+            bool(self._deferred_saves)
+            or self.shutdown.has_begun
+            or self.migrations.is_running
+            or self._disk_monitor.needs_ticks
+        )
 
     def _end_rest(self) -> None:
         self.reactor.is_idle = self.rest.is_idle
@@ -429,4 +447,5 @@ class NodeRuntime:
             self.config_saves.save_now()
             self.cluster_driver.stop_heartbeat()
         self.log.warning("Shoal is now ready to exit, bye bye...")
+        self._has_stopped = True
         self.nursery.cancel_scope.cancel()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,6 +13,7 @@ import trio
 from shoal.node.runtime.network.delivery import has_hung_up, has_undelivered_output
 from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process import clock, garbage_collector
+from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 
 if TYPE_CHECKING:
     from shoal.node.dataset.keyspace import Keyspace
@@ -47,6 +50,26 @@ class System:
     run_in_thread = staticmethod(trio.to_thread.run_sync)
     sleep = staticmethod(trio.sleep)
 
+    def start_thread(self, function: Callable[[], None]) -> Future[None]:
+        """Run a function in a thread that does not keep the process from exiting."""
+        future: Future[None] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(function())
+            except BaseException as error:
+                future.set_exception(error)
+
+        try:
+            trio.lowlevel.start_thread_soon(run, lambda outcome: None)
+        except RuntimeError:  # the process may not start another thread
+            run()
+        return future
+
+    def block_on(self, future: Future[None], seconds: float) -> None:
+        """Block the event loop until the thread has finished, or for at most this long."""
+        wait([future], seconds)
+
     # --- the network -------------------------------------------------------------------------------
 
     dial = staticmethod(dial)
@@ -66,6 +89,7 @@ class System:
 
     needs_heartbeat = True
     """Whether commands take time, so that a thread must cover for a long one."""
+    blocking_io = BLOCKING_IO
     collect_young = staticmethod(garbage_collector.collect_young)
     freeze_existing_objects = staticmethod(garbage_collector.freeze_existing_objects)
 

@@ -6,6 +6,7 @@
 - The AOF: `aof.py` controls `aof_appender.py`, `aof_rewrite.py` and `aof_directory.py`.
 - Startup and DEBUG RELOAD: `loading.py`, with `aof_loader.py`.
 - nodes.conf: `nodes_file_saves.py` decides when `nodes_file.py` writes it.
+- A disk that hangs: `disk_monitor.py`, and the timeouts in `disk.py`.
 
 Writes go through `disk.py`, where tests inject faults. The formats are in `node/persistence`. This package
 may import `node.runtime.process` and all pure packages.

@@ -199,14 +199,14 @@ class AppendOnlyFile:
             self.server.blocked.end_wait(waiting, reply)
 
     def _must_wait(self) -> bool:
-        """Whether a running save or a suspended script prevents a rewrite.
+        """Whether a running save, a hung disk or a suspended script prevents a rewrite.
 
         The script's writes so far would be in the base, and again in the increment. In durable mode, a
         full sync can move the dataset backwards, so nodes.conf must stop vouching for the AOF first.
         """
         server = self.server
         is_busy = server.rdb.in_progress_since is not None or server.suspension.is_suspended
-        return is_busy or not server.replication.markers.may_confirm
+        return is_busy or server.context.disk_watch.is_hung or not server.replication.markers.may_confirm
 
     def _begin(self) -> bool:
         aof = self.server.aof

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
-from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.disk import Disk, DiskHung
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
@@ -68,6 +69,11 @@ class IncrementalFile:
         self._disk.sync(self.fd)
         self.synced_size = self.size
 
+    def sync_with_timeout(self) -> None:
+        """`sync`, but raise DiskHung once the disk hangs."""
+        self._disk.sync_with_timeout(self.fd, self.size - self.synced_size)
+        self.synced_size = self.size
+
     async def sync_in_thread(self) -> None:
         """Fsync in a thread, after any fsync that is already running."""
         async with self._sync_lock:
@@ -75,7 +81,7 @@ class IncrementalFile:
                 return
             size, self.is_syncing = self.size, True
             try:
-                await self._disk.system.run_in_thread(self._disk.sync, self.fd)
+                await self._disk.in_background(partial(self._disk.sync, self.fd), size - self.synced_size)
                 self.synced_size = size
             finally:
                 self.is_syncing = False
@@ -243,7 +249,8 @@ class AofAppender:
         self.flush()
         self._report_if_durable()
         increment, now, failed = self.increment, self._clock(), self.server.aof.sync_error is not None
-        if increment is None or increment.is_syncing or now - self._synced_at < SYNC_EVERY_SECONDS:
+        is_syncing = self.server.aof.pending_fsyncs > 0
+        if increment is None or is_syncing or now - self._synced_at < SYNC_EVERY_SECONDS:
             return
         is_due = self._policy == "everysec" and increment.synced_size != increment.size
         # Earlier increments go first, or a power failure could leave a gap between the files.
@@ -266,7 +273,7 @@ class AofAppender:
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
         if first := self.sync_first():
             with suppress(OSError):
-                await self.disk.system.run_in_thread(first)
+                await self.disk.in_background(first)
         try:
             await increment.sync_in_thread()
         except OSError as error:
@@ -338,9 +345,11 @@ class AofAppender:
             return
         self.flush(force=True)
         try:
-            self.increment.sync()
+            self.increment.sync_with_timeout()
         except OSError as error:
             self.log.warning(f"Fail to fsync the AOF file: {error.strerror}.")
+            if not isinstance(error, DiskHung):
+                self.server.aof.sync_error = _reason(error)
 
 
 def _reason(error: OSError) -> str:

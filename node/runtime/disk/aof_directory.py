@@ -58,7 +58,7 @@ class AofDirectory:
         """Raises OSError."""
         if not self.manifest.is_empty:
             self.disk.close(self.disk.create(self.off_marker))
-            self.disk.sync_directory(self.root)
+            self.disk.sync_directory_with_timeout(self.root)
 
     def mark_on(self) -> bool:
         """Returns whether the AOF was marked off."""

@@ -93,6 +93,7 @@ class AofRewrite:
         directory, disk, encoder = self._directory, self._directory.disk, self._encoder()
         temporary = directory.temporary_base(os.getpid())
         try:
+            disk.check_responsive()
             self._open_increment(self._server.aof.state)
             fd = disk.create(temporary)
             disk.write_and_rename(

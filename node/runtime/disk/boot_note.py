@@ -74,6 +74,7 @@ class BootNote:
         return now_ms >= self._written_ms + REFRESH_MS and (self._exists or not awaits_rewrite)
 
     def _write(self, marker: Marker) -> None:
+        self._disk.check_responsive()
         temporary = self._path.with_name(f"{self._path.name}.tmp")
         fd = self._disk.create(temporary)
         line = f"{self._boot_id} {marker}\n".encode()

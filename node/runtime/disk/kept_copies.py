@@ -92,7 +92,7 @@ class KeptCopies:
         try:
             await file.write(self._server.config)
             file.rename(path)
-            await self._disk.system.run_in_thread(self._disk.sync_directory, path.parent)
+            await self._disk.sync_directory_in_background(path.parent)
         except OSError as error:
             self._failed(request, keys, error)
         else:

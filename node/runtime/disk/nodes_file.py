@@ -69,6 +69,7 @@ class NodesFile:
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
         """Replace the file atomically, and durably if `fsync` is set."""
+        self._disk.check_responsive()
         data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
         try:
@@ -77,7 +78,7 @@ class NodesFile:
             if error.errno not in FULL or not self._use_reserve(data, fsync=fsync):
                 raise
         if fsync:
-            self._disk.sync_directory(self.path.parent)
+            self._disk.sync_directory_with_timeout(self.path.parent)
         self._is_durable = fsync
         if 2 * len(data) > self._reserved:
             self._reserve_space(len(data))

@@ -113,10 +113,10 @@ class RdbSaver:
             await save.write(self.server.config)
             if first := self.sync_first():
                 with suppress(OSError):
-                    await self.disk.system.run_in_thread(first)
+                    await self.disk.in_background(first)
             if self._running is save:
                 save.rename(self.target)
-                await self.disk.system.run_in_thread(self.disk.sync_directory, self.target.parent)
+                await self.disk.sync_directory_in_background(self.target.parent)
             if self._running is save:
                 self._running, reply = None, OK
                 self._succeeded(self._changes_at_start, save.encoder.copied)
@@ -168,7 +168,7 @@ class RdbSaver:
         )
         if first := self.sync_first():
             with suppress(OSError):
-                first()
+                self.disk.with_timeout(first)
         self._log_portability()
         encoder = self._encoder(auxiliary)
         try:
@@ -221,7 +221,7 @@ class RdbSaver:
         state, server = self.server.rdb, self.server
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
-        if not is_free or not server.rdb.can_snapshot:
+        if not is_free or not server.rdb.can_snapshot or self.disk.watch.is_hung:
             return False
         if now < self._failed_at + RETRY_AFTER_SECONDS:
             return False

@@ -32,6 +32,7 @@ class SnapshotFile:
         self.encoder = encoder
         self._disk = disk
         self._has_started = False
+        self._syncs_incrementally = incremental_fsync
         self._unsent: deque[bytes] = deque()
         """The slice that the writer has yet to get, in parts. After a stall, it has all keys that changed."""
         self._taken_bytes = 0
@@ -39,6 +40,7 @@ class SnapshotFile:
         """Why the writer was killed, if `enforce` did it."""
         with ExitStack() as on_failure:
             on_failure.callback(encoder.stop)
+            disk.check_responsive()
             self.writer = disk.start_writer(SYNC_EVERY_BYTES if incremental_fsync else 0)
             on_failure.callback(self.writer.dismiss)
             self.temporary = path_of(self.writer.pid)
@@ -61,7 +63,7 @@ class SnapshotFile:
                     self._queue(background_slice(self.encoder, config, self._disk.system))
                     await self._send()
                     await between_slices(config, writer.has_failed, self._disk.system)
-                await writer.durable()
+                await self._flush()
             except OSError:
                 if self._excess is None:
                     raise
@@ -69,6 +71,15 @@ class SnapshotFile:
                 self._close()
             if self._excess is not None:
                 raise OSError(self._excess)
+
+    async def _flush(self) -> None:
+        """Wait for the final fsync. If it covers the whole file, it may delay other fsyncs for long."""
+        size = 0 if self._syncs_incrementally else self._taken_bytes
+        self._disk.watch.snapshot_bytes += size
+        try:
+            await self.writer.durable()
+        finally:
+            self._disk.watch.snapshot_bytes -= size
 
     def _queue(self, data: bytes) -> None:
         self._unsent.extend(

@@ -18,10 +18,13 @@ from posix.unistd cimport write
 
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
 
+from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.server.state.session import Session
 
 cdef Attribute OUT = attribute(Session, "out")
 cdef Attribute OUT_BYTES = attribute(Session, "out_bytes")
+cdef Attribute CALL = attribute(type(BLOCKING_IO), "call")
+cdef object blocking_io = BLOCKING_IO
 
 cdef enum:
     NO_FILE = -1
@@ -93,8 +96,10 @@ cdef class QuickWrites:
         cdef const char* data = writes
         cdef Py_ssize_t written, size = len(writes)
         if self._aof_fd != NO_FILE:
+            store(blocking_io, CALL, writes)  # `with BLOCKING_IO`, inlined
             with nogil:
                 written = write(self._aof_fd, data, size)
+            store(blocking_io, CALL, None)
             if written < size:
                 self._node.aof_appender.increment.written_ahead = max(written, 0)
                 return False

@@ -10,7 +10,7 @@ alive.
 Why a hung node is still replaced: the heartbeats stop after `max_busy_seconds`. By then the node's slots have
 been unavailable so long that a failover is better, and its replicas are still recent enough to stand for
 election (`cluster-replica-validity-factor`). A stopped process, a power failure or a network failure stops
-the heartbeats at once.
+the heartbeats at once. So does a file operation that blocks the event loop, until it returns.
 
 The packet is an UPDATE about this node that claims no slots and needs no reply. A PING would also carry the
 sender's names and shard, which could be out of date.
@@ -26,6 +26,7 @@ from shoal.cluster.bus.messages import Header, MessageFlag, Update
 from shoal.cluster.bus.wire import encode
 from shoal.cluster.settings import ClusterSettings, max_busy_seconds
 from shoal.cluster.slot_sets import NO_SLOTS
+from shoal.node.runtime.process.blocking_io import BlockingIo
 
 BEATS_PER_TIMEOUT = 8
 """Leaves a margin: one long call into C, such as sorting a million strings, blocks this thread too."""
@@ -36,8 +37,18 @@ class Heartbeat:
     """The thread that sends the heartbeats."""
 
     def __init__(
-        self, settings: ClusterSettings, send: Callable[[bytes], None], is_asleep: Callable[[], bool]
+        self,
+        settings: ClusterSettings,
+        send: Callable[[bytes], None],
+        is_asleep: Callable[[], bool],
+        blocking_io: BlockingIo,
+        warn: Callable[[str], None],
     ) -> None:
+        self._blocking_io = blocking_io
+        self._last_call: object | None = None
+        self._blocked_intervals = 0
+        """For how many intervals the event loop has been in that file operation."""
+        self._warn = warn
         self._is_asleep = is_asleep
         """Whether DEBUG SLEEP is simulating a hung node."""
         self._settings = settings
@@ -72,10 +83,23 @@ class Heartbeat:
 
     def beat(self, busy_seconds: float) -> None:
         """Send a heartbeat if the node is busy, but does not count as hung yet."""
+        self._count_blocked_interval()
+        if self._blocked_intervals:
+            return
         header = self._header
         is_busy = self.interval_seconds <= busy_seconds <= max_busy_seconds(self._settings)
         if header is not None and is_busy and not self._is_asleep() and not self._is_stopped:
             self._send(encode(_heartbeat(header)))
+
+    def _count_blocked_interval(self) -> None:
+        call = self._blocking_io.call
+        if call is None or call is not self._last_call:
+            self._last_call = call
+            self._blocked_intervals = 0
+            return
+        self._blocked_intervals += 1
+        if self._blocked_intervals == BEATS_PER_TIMEOUT:
+            self._warn("The disk has blocked this node for a node timeout. Other nodes see it as failed.")
 
     def _run(self) -> None:
         while not self._is_stopped:

@@ -1,6 +1,6 @@
 """Process-wide services. Each module is small and can be read alone; `startup.py` sets them up.
 
-- Time and diagnostics: `clock.py`, `log.py`, `crash_report.py`.
+- Time and diagnostics: `clock.py`, `log.py`, `crash_report.py`, `blocking_io.py`.
 - Memory: `heap.py` (in use), `memory.py` (resident), `trimming.py`, `defragmentation.py`,
   `garbage_collector.py`, `oom_score.py`.
 - Running as a service: `daemon.py`, `systemd.py`, `title.py`, `file_limit.py`.

@@ -10,10 +10,12 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
 from shoal.cluster.effects import Level
+from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.runtime.process.working_directory import located
 
 _MARKS = {Level.DEBUG: ".", Level.VERBOSE: "-", Level.NOTICE: "*", Level.WARNING: "#"}
@@ -52,15 +54,13 @@ class Log:
         if level not in self._shown:
             return
         line = self._line(level, text, datetime.now().astimezone())
-        try:
+        with BLOCKING_IO, suppress(OSError):
             if self.path:
                 with located(Path(self.path)).open("a", encoding="utf-8", errors="replace") as file:
                     file.write(line)
             else:
                 sys.stdout.buffer.write(line.encode("utf-8", "replace"))
                 sys.stdout.buffer.flush()
-        except OSError:
-            pass
 
     def _line(self, level: Level, text: str, now: datetime) -> str:
         time = _timestamp(now, self.timestamp_format)

@@ -50,6 +50,16 @@ def in_script(server: ServerParts) -> HealthChanged:
     return HealthChanged(Health.IN_SCRIPT if scripts.has_unfinished_writes else Health.DELAYED)
 
 
+def hung_disk(server: ServerParts) -> HealthChanged:
+    """A primary hands over, but accepts writes until then. So it keeps serving if all disks hang.
+
+    A replica is UNSAVED only once a save has failed. Its peers would note it as outdated in their own
+    nodes.conf, and those on hung disks would then stop confirming writes.
+    """
+    health = Health.UNSAVED if server.gates.is_primary else Health.DISK_ERROR
+    return HealthChanged(health, "its disk does not respond")
+
+
 def failed_aof(server: ServerParts) -> HealthChanged:
     return HealthChanged(Health.DISK_ERROR, f"it cannot write the AOF: {server.gates.aof_error}")
 

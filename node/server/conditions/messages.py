@@ -267,6 +267,10 @@ def writing_aof(server: ServerParts) -> str:
     return "writing the AOF after a full sync" if server.aof.state is AofMode.WAITING else ""
 
 
+def hung_disk(server: ServerParts) -> str:
+    return "the disk does not respond, so nothing is saved" if server.context.disk_watch.is_hung else ""
+
+
 def failed_aof(server: ServerParts) -> str:
     return f"cannot write the AOF: {server.gates.aof_error}"
 

@@ -57,6 +57,9 @@ CONDITIONS = (
         "rollout", Stops.ROLLOUT, messages.rollout,
         "Wait, and stop no other node. If this lasts, start the missing nodes, or end the layout's pause."),
 
+    Condition(
+        "hung-disk", Stops.BACKGROUND, messages.hung_disk,
+        "Repair the volume of its data directory, or replace the node.", health=health.hung_disk),
     (FAILED_AOF := Condition(
         "failed-aof", Stops.SOME, messages.failed_aof, _FIX_DISK,
         when=lambda g: g.aof_error is not None, health=health.failed_aof)),

@@ -17,6 +17,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.active_clients import ActiveClients
+from shoal.node.server.state.disk_watch import DiskWatch
 from shoal.node.server.state.effects import CloseSession, ServerEffect
 from shoal.node.server.state.gates import Gate, Gates
 from shoal.node.server.state.host import Host, NoHost
@@ -70,6 +71,7 @@ class ServerContext:
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(gates, config, self.keyspace)
         self.statistics = Statistics()
+        self.disk_watch = DiskWatch()
         self.cluster: ClusterMachine | None = None
         """Set once the node has joined its cluster. Parts only read it; `ClusterMode` drives it."""
         self.saved_view: ClusterView | None = None

@@ -36,7 +36,7 @@ from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, Storage
 from tests.sim.nodes.streams import Poller, Stream
 from tests.sim.nodes.system import SimulatedSystem
 from tests.sim.nodes.tasks import Nursery, Task
-from tests.sim.nodes.threads import Thread
+from tests.sim.nodes.threads import Thread, block
 
 if TYPE_CHECKING:
     from tests.sim.nodes.node import Node
@@ -67,6 +67,8 @@ class Process:
         """Whether the main thread waits for a hung disk."""
         self.threads: list[Thread] = []
         """Those that may have blocked."""
+        self._block_ms: int | None = None
+        """For how long the main thread blocks. None means until the disk responds."""
         self._postponed: deque[Callable[[], None]] = deque()
         self._is_turn_scheduled = False
         self._alarm_ms = 0
@@ -130,11 +132,37 @@ class Process:
     def _run_until_blocked(self, main: Thread) -> None:
         if main.advance():
             return
-        self.node.log("blocks in an fsync")
         self.is_blocked = True
-        self.threads.append(main)
-        self.node.storage.after_hang.append(partial(self._unblock, main, Task.current))
-        self._beat(main, self.scheduler.now)
+        unblock = partial(self._unblock, main, Task.current)
+        if self._block_ms is None:
+            self.system.blocking_io.call = object()
+            self.node.storage.after_hang.append(unblock)
+        else:
+            self.scheduler.after(self._block_ms, unblock)
+        if main not in self.threads:
+            self.node.log("blocks in an fsync")
+            self.threads.append(main)
+            self._beat(main, self.scheduler.now)
+
+    def block_for(self, duration_ms: int) -> None:
+        """Freeze the main thread in a wait that has a timeout."""
+        self._block_ms = duration_ms
+        block()
+        self._block_ms = None
+        if not self.is_alive:
+            raise Killed
+
+    def start_thread(self, function: Callable[[], None]) -> None:
+        """Run a function beside the main thread, as far as the hung disk lets it."""
+
+        def advance() -> None:
+            with suppress(Killed):
+                if not (thread.dead or thread.advance()):
+                    self.node.storage.after_hang.append(advance)
+
+        thread = Thread(function)
+        self.threads.append(thread)
+        advance()
 
     def _unblock(self, main: Thread, task: Task) -> None:
         def finish() -> None:
@@ -142,6 +170,7 @@ class Process:
             self._run_until_blocked(main)
 
         self.is_blocked = False
+        self.system.blocking_io.call = None
         self._postponed.appendleft(finish)
         self._run_postponed()
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from shoal.node.runtime.process.blocking_io import BlockingIo
 from shoal.node.runtime.system import System
 from tests.sim.nodes import tasks
 from tests.sim.nodes.streams import Poller, Stream
@@ -33,6 +35,7 @@ class SimulatedSystem(System):
 
     def __init__(self, node: Node, poller: Poller) -> None:
         self._node, self._poller, self._scheduler = node, poller, node.network.scheduler
+        self.blocking_io = BlockingIo()
 
     def steady_ms(self) -> int:
         return self._scheduler.now
@@ -62,6 +65,25 @@ class SimulatedSystem(System):
         while not thread.advance():
             await storage.wait_while_hung()
         return thread.result
+
+    def start_thread(self, function: Callable[[], None]) -> Future[None]:
+        """On a working disk, the function ends at once."""
+        future: Future[None] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(function())
+            except OSError as error:
+                future.set_exception(error)
+
+        if self._node.storage.is_hung:
+            self._node.process.start_thread(run)
+        else:
+            run()
+        return future
+
+    def block_on(self, future: Future[None], seconds: float) -> None:
+        self._node.process.block_for(round(1000 * seconds))
 
     async def dial(self, host: str, port: int, tls: None, *, source_ip: str = "") -> Stream:
         host = self._node.host if host == "127.0.0.1" else host

@@ -26,6 +26,7 @@ from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.gray_faults import hang_disk
 from tests.sim.nodes.node import PORT
 from tests.sim.reasons.asking import run_remedy, why
 from tests.sim.reasons.test_rollouts import filled, replicas
@@ -232,6 +233,15 @@ def replacement_during_a_pause():
     fleet.wipe(node := replicas(fleet)[0])
     yield fleet, node
     fleet.ask(fleet.owner_of(0), "CONFIG", "SET", "cluster-layout-paused", "no")
+
+
+@provokes("hung-disk", advice="Repair the volume")
+def fsync_that_never_returns():
+    cluster, node = lone()
+    repair = hang_disk(node)
+    cluster.ask(node, "SET", KEY, "last")
+    yield cluster, node
+    repair()
 
 
 @provokes("failed-aof", shown_as="disk-full", advice="Free space")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from threading import Event as ThreadEvent
 from threading import Thread
@@ -14,7 +15,10 @@ from shoal.cluster.bus.messages import Header, Module, NodeFlag, Update
 from shoal.cluster.bus.wire import PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.settings import MAX_BUSY_SECONDS, ClusterSettings, max_busy_seconds
+from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.cluster_bus import Bus
+from shoal.node.runtime.network.heartbeat import Heartbeat
+from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.runtime.system import let_links_read
 from tests.unit.runtime.network.test_cluster_bus import RecordingHandler, until
 
@@ -88,3 +92,27 @@ async def test_links_are_read_before_a_late_tick(nursery) -> None:
             theirs.send(b"pong")
             await let_links_read()
             assert len(received) == count
+
+
+def test_heartbeats_cover_a_series_of_file_operations_but_not_one_that_blocks() -> None:
+    sent: list[bytes] = []
+    heartbeat = Heartbeat(ClusterSettings(), sent.append, lambda: False, BLOCKING_IO, pytest.fail)
+    heartbeat.mark_served(HEADER)
+    reader, writer = os.pipe()
+    data = bytes(1 << 20)
+
+    def beat_during_write() -> None:
+        left = len(data) - len(os.read(reader, 1))
+        for _ in range(3):
+            heartbeat.beat(heartbeat.interval_seconds)
+        while left:
+            left -= len(os.read(reader, left))
+
+    for writes in (1, 2):
+        thread = Thread(target=beat_during_write)
+        thread.start()
+        Disk().write_all(writer, data)
+        thread.join()
+        assert len(sent) == writes
+    os.close(reader)
+    os.close(writer)

@@ -1,0 +1,1 @@
+"""Disks that hang or stay full."""
