@@ -57,8 +57,15 @@ class FullSyncSender:
 
     def _uses_disk(self, replica: Replica) -> bool:
         """A filtered snapshot is always diskless: in the RDB file, it would pass for the whole dataset."""
-        prefers_disk = not self._context.config.repl_diskless_sync or not replica.knows_end_mark
-        return prefers_disk and replica.wants_everything and self._can_read_file(replica)
+        if replica.knows_end_mark and (self._context.config.repl_diskless_sync or self._has_disk_fault):
+            return False
+        return replica.wants_everything and self._can_read_file(replica)
+
+    @property
+    def _has_disk_fault(self) -> bool:
+        """Whether a snapshot would probably not reach the disk. The data must get off this node anyway."""
+        context = self._context
+        return context.disk_watch.is_hung or self._aof.error is not None or not context.gates.last_save_ok
 
     def _can_read_file(self, replica: Replica) -> bool:
         keyspace = self._context.keyspace
@@ -89,7 +96,10 @@ class FullSyncSender:
             for replica, reason in transfer.over_limit().items():
                 self._fail(replica, f"The snapshot was given up because {reason}")
         for replica in (*self._disk_queue, *(self._saving.replicas if self._saving is not None else ())):
-            replica.keep_alive(steady_ms)
+            if self._context.disk_watch.is_hung:  # its next attempt is diskless
+                self._fail(replica, "The disk does not respond")
+            else:
+                replica.keep_alive(steady_ms)
         for options, queue in list(self._diskless_queues.items()):
             if self._is_due(options, steady_ms):
                 self._begin_diskless(options)

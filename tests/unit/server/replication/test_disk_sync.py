@@ -255,7 +255,8 @@ async def test_a_disk_error_disconnects_replicas_and_a_retry_succeeds(
     for replica in replicas:
         replica.leave()
     await primary.turns(1)
-    assert primary.names() == ["dump.rdb"]
+    has_file = call in ("sync_directory", *SENDING)
+    assert primary.names() == (["dump.rdb"] if has_file else []), "after a failed save, the retry is diskless"
 
 
 async def test_flushall_aborts_a_save_for_replicas(tmp_path: Path, nursery: trio.Nursery) -> None:
