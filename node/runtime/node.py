@@ -137,7 +137,9 @@ class NodeRuntime:
         )
         self.kept_copies = KeptCopies(server, log, append_only.directory.disk, self._start_task)
         self._disk_monitor = DiskMonitor(server, append_only.directory.disk, self._start_task)
-        self.shutdown = ShutdownSequence(server, log, self.snapshots, self.stop, self._start_task)
+        self.shutdown = ShutdownSequence(
+            server, log, self.snapshots, self.aof_appender.finish, self.stop, self._start_task
+        )
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
         self._has_stopped = False

@@ -13,6 +13,7 @@ from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.commands.handover import Handover, begin_handover, owns_slots
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.replication.only_copy import why_only_in_memory
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.state.effects import Shutdown
 
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from shoal.node.server.writes.replica import Replica
 
 FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
+ONLY_COPY = "The AOF lacks acknowledged writes ({fault}), and no healthy node is known to have them."
+ONLY_COPY_ADVICE = "Repair the disk or add a replica. SHUTDOWN FORCE exits without those writes."
 
 
 class ShutdownSequence:
@@ -46,12 +49,14 @@ class ShutdownSequence:
         server: Server,
         log: Log,
         snapshots: RdbSaver,
+        sync_aof: Callable[[], None],
         stop: Callable[[], None],
         start: Callable[[Callable[[], Awaitable[None]]], None],
     ) -> None:
         self.server = server
         self.log = log
         self.snapshots = snapshots
+        self._sync_aof = sync_aof
         self._stop = stop
         self._start = start
         """Runs a function in a new task, then finishes a turn."""
@@ -141,6 +146,9 @@ class ShutdownSequence:
             self.begin(request)
         if self._handing_over is not None:
             self._continue_after_handover(*self._handing_over)
+        if self._saving is not None and self.server.context.disk_watch.is_hung:
+            self.snapshots.abort()
+            self._end_final_save(self._saving, is_saved=False)
         if self._pending is None:
             return
         if self._must_wait() and self.server.keyspace.steady_ms < self.server.pause.shutdown_until_ms:
@@ -177,8 +185,22 @@ class ShutdownSequence:
             self.log.warning("Writing initial AOF. Exit anyway.")
         if self._should_save(request):
             self._save_final(request)
-        else:
+        elif self._check_other_copy(request):
             self.stop()
+
+    def _check_other_copy(self, request: Shutdown) -> bool:
+        """Cancel the shutdown and return False if it would lose writes. FORCE and NOSAVE accept the loss."""
+        server = self.server
+        self._sync_aof()
+        fault = why_only_in_memory(server.context, server.aof, server.replication)
+        if not fault:
+            return True
+        problem = ONLY_COPY.format(fault=fault)
+        if request.force or request.save is False:
+            self.log.warning(f"{problem} Exit anyway.")
+            return True
+        self._fail(f"{problem} Can't exit. {ONLY_COPY_ADVICE}", f"{FAILED} {problem} {ONLY_COPY_ADVICE}")
+        return False
 
     def stop(self) -> None:
         """Stop the node once everything is saved."""
@@ -210,27 +232,31 @@ class ShutdownSequence:
             if saved and was_replica and server.is_primary:
                 # It will restart as the primary, and the snapshot lacks what it has replicated meanwhile.
                 self._save_final(request)
-            elif saved or request.force:
-                server.rdb.has_final_snapshot = saved
-                self.stop()
             else:
-                self._fail("Error trying to save the DB, can't exit.")
+                self._end_final_save(request, is_saved=saved)
 
         self._start(run)
 
-    def _fail(self, reason: str) -> None:
+    def _end_final_save(self, request: Shutdown, *, is_saved: bool) -> None:
+        if not (is_saved or request.force):
+            self._fail("Error trying to save the DB, can't exit.")
+        elif self._check_other_copy(request):
+            self.server.rdb.has_final_snapshot = is_saved
+            self.stop()
+
+    def _fail(self, reason: str, error: str = FAILED) -> None:
         self.log.warning(reason)
         self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
-        self._cancel()
+        self._cancel(error)
 
-    def _cancel(self) -> None:
+    def _cancel(self, error: str = FAILED) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
         self._signaled = self._handing_over = self._pending = self._saving = None
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []
         for session in waiting:
             if session.blocked is not None:
-                self.server.blocked.end_wait(session, CommandError(FAILED))
+                self.server.blocked.end_wait(session, CommandError(error))
         self.server.blocked.resume_paused()
 
     def _must_wait(self) -> bool:

@@ -133,8 +133,8 @@ class Shutdown:
     """Exit, after a snapshot if `save` is set (None: as configured). Only a failure gets a reply.
 
     Unless `now` is set, lagging replicas get up to `shutdown-timeout` to catch up. With `force`, the process
-    exits even if the snapshot fails. With `failover`, a cluster primary first hands its slots to a replica.
-    With `safe`, it refuses to exit while it owns slots.
+    exits even if the snapshot or the AOF fails. With `failover`, a cluster primary first hands its slots to a
+    replica. With `safe`, it refuses to exit while it owns slots.
     """
 
     waiting: Session | None

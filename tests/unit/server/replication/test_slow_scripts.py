@@ -176,7 +176,9 @@ def test_a_shutdown_signal_waits_for_a_running_script_before_saving(
     world = World(dir=str(tmp_path), save=((3600, 1),))
     log, begun = Log("", "nothing"), []
     snapshots = RdbSaver(world.server, log, Disk())
-    shutdown = ShutdownSequence(world.server, log, snapshots, stop=lambda: None, start=begun.append)
+    shutdown = ShutdownSequence(
+        world.server, log, snapshots, sync_aof=lambda: None, stop=lambda: None, start=begun.append
+    )
     speed_up_clock(world.server)
     client = world.client()
     world.server.receive(client.session, encode_command(EVAL))
