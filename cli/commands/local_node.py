@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
@@ -16,6 +15,7 @@ from shoal.cli.local.state import LocalCluster, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, resolve
+from shoal.cli.supervisor import signals
 from shoal.cli.tasks import until
 from shoal.cluster.slots import home_slot
 from shoal.support.processes import ProcessIdentity
@@ -92,7 +92,7 @@ async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> 
 
 
 async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: bool) -> None:
-    process.signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
+    signals.set_paused(process, is_paused)
     await until(lambda: process.is_paused() == is_paused or not process.is_alive())
     if not process.is_alive():
         raise _not_running(address)

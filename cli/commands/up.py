@@ -38,6 +38,7 @@ from shoal.cli.local.voting import let_replicas_vote
 from shoal.cli.local.watchdog import watching
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.supervisor.signals import set_paused
 from shoal.cli.tasks import first_of, stop_signals
 
 _EXIT_WAIT_SECONDS = 1.0
@@ -161,7 +162,7 @@ async def _complete(
         process = cluster.process_of(port)
         if process.is_paused():
             printer.step(f"Resuming node {port}")
-            process.signal(signal.SIGCONT)
+            set_paused(process, False)
         elif not process.is_alive():
             require_restartable(cluster)
             printer.step(f"Starting node {port}")

@@ -105,7 +105,8 @@ class NodeGroup(CommandFaults):
             self._bring_up()
             self._fill()
             self._cleanup = cleanup.pop_all()
-        self._owner_pid, self._needs_rebuild = os.getpid(), False
+        self._owner_pid = os.getpid()
+        self._needs_rebuild = False
         atexit.register(self.stop)
 
     def stop(self) -> None:
@@ -156,7 +157,7 @@ class NodeGroup(CommandFaults):
     def reset(self) -> None:
         """Delete all keys or return to the snapshot, set the clock back and undo all faults.
 
-        The addresses stay. After a fault on a node, this replaces the processes, as slowly as a start.
+        The addresses stay. After a fault on a node, this replaces the processes.
         """
         self._read_snapshot()
         for process in self._processes:
@@ -199,7 +200,7 @@ class NodeGroup(CommandFaults):
             self._contents[self._snapshot] = read_snapshot(self._snapshot, self._directives)
 
     def _fill(self) -> None:
-        """The last step of a start and of a reset."""
+        """Load the snapshot, if any, as the last step of a start or a reset."""
         if self._snapshot is not None:
             try:
                 self._load(self._contents[self._snapshot])
@@ -286,7 +287,8 @@ def is_disturbed(group: NodeGroup) -> bool:
 def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:
     """Change the arguments that need no new process. Returns whether a reset must follow."""
     needs_reset = bool(snapshot or group._snapshot) or is_disturbed(group)
-    group._snapshot, group._follows_clock = snapshot, follow_clock
+    group._snapshot = snapshot
+    group._follows_clock = follow_clock
     if not needs_reset:
         group._set_clock(Clock(follow_clock))
     for process in group._processes:
@@ -295,7 +297,7 @@ def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bo
 
 
 def reset_between_tests(group: NodeGroup) -> None:
-    """Reset, and keep scripts, functions, users and settings even if a fault has cost the processes."""
+    """Reset, and keep scripts, functions, users and settings even if a fault has ended the processes."""
     if group._has_faults:
         for process in group._processes:
             process.prepare_for_crash()

@@ -47,7 +47,8 @@ class Node:
     @property
     def url(self) -> str:
         """`redis://HOST:PORT` or `unix://PATH`, with the password if there is one."""
-        address, login = self._reveal().address, login_in_url(self._process.password)
+        address = self._reveal().address
+        login = login_in_url(self._process.password)
         return f"unix://{login}{quote(address)}" if isinstance(address, str) else f"redis://{login}{address}"
 
     @property

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -20,27 +19,15 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
+from shoal.cli.supervisor.control_channel import ControlChannel
 from shoal.cli.supervisor.processes import Child, Launch, own_server, spawn
 from shoal.cli.topology.info_fields import parse_info
 from shoal.support.own_connections import declare_own
-from shoal.support.systems import CAN_RUN_NODES
 
 REPLY_TIMEOUT = 30.0
 _END_OF_TURN_TIMEOUT = 2.0
 _POLL_SECONDS = 0.005
 _BATCH = 500
-
-_channels: WeakSet[socket.socket] = WeakSet()
-
-
-def _close_channels() -> None:
-    for channel in _channels:
-        channel.close()
-
-
-# A node exits when its channel closes, so a forked child must not keep the channel open.
-if CAN_RUN_NODES:
-    os.register_at_fork(after_in_child=_close_channels)
 
 
 class NodeProcess:
@@ -58,24 +45,23 @@ class NodeProcess:
         self.id = ""
         self.plain_port = 0
         self.variables: Mapping[str, str] = {}
-        """For the environment. They are the same for all nodes of a group."""
+        """Extra environment variables, which are the same for all nodes of a group."""
         self.clock = Clock()
         self.setup: list[Command] | None = None
-        """Brings back the scripts, functions, users and settings that a crash has cost."""
-        self.is_manipulated = self.is_address_known = False
-        """Whether it has been given a condition, and whether any client can have found it. For pytest."""
+        """The commands that restore the scripts, functions, users and settings lost in a crash."""
+        self.is_manipulated = False
+        """Whether the current test has applied a condition to this node."""
+        self.is_address_known = False
+        """Whether the public API has given out the address, so that the node may have clients."""
         self.is_paused = False
         self.unreachable: set[NodeProcess] = set()
         self.before_launch: Callable[[], None] = lambda: None
         self._directives = directives
         self._child: Child | None = None
-        self._channel: socket.socket | None = None
-        self._questions: tuple[socket.socket, ...] = ()
-        """Our end and the node's of the socket on which it asks for the time."""
+        self._channel: ControlChannel | None = None
         self._tells_time = False
         self._requests: dict[str, object] = {}
-        """Sent once, with the next conditions."""
-        self._unanswered = 0
+        """One-off requests, which are sent with the next conditions."""
         self._client: BlockingClient | None = None
         self._lock = RLock()
         self.rules: list[Rule] = []
@@ -117,20 +103,15 @@ class NodeProcess:
             process._child = child
 
     def _prepare(self, node_ends: ExitStack) -> Launch:
+        """Write the configuration file, and open a control channel with the first conditions."""
         settings = self.home / SETTINGS_FILE
         if not settings.exists():  # a restart keeps what CONFIG REWRITE saved
             self.home.mkdir(exist_ok=True)
             settings.write_text("".join(f"{name} {value}\n" for name, value in self._directives.items()))
         self.before_launch()
-        self._channel, node_end = socket.socketpair()
-        node_ends.enter_context(node_end)
-        os.set_blocking(node_end.fileno(), True)  # despite socket.setdefaulttimeout and gevent
-        self._questions, self._tells_time = socket.socketpair(), False
-        self._questions[0].sendall(json.dumps(self.clock._asdict()).encode())
-        socket.send_fds(self._channel, [b"\0"], [self._questions[1].fileno()])
-        # Not `node_end`: gevent's Popen runs the fork hook in what becomes the node.
-        _channels.update((self._channel, *self._questions))
-        self._unanswered = 0
+        self._channel = ControlChannel(self.clock._asdict())
+        node_end = node_ends.enter_context(self._channel.node_end)
+        self._tells_time = False
         self._send_conditions()
         return Launch([str(settings)], self.home, node_end.fileno())
 
@@ -153,7 +134,7 @@ class NodeProcess:
         self.kill()
 
     def prepare_for_crash(self) -> None:
-        """Wait for the end of a turn, and note the `setup` unless an earlier crash has cost it."""
+        """Wait for the end of a turn, and save the `setup` unless an earlier crash has saved one."""
         path = self.home / "setup.json"
         with suppress(Error, FileNotFoundError):
             self.request(_END_OF_TURN_TIMEOUT, save_setup=str(path) if self.setup is None else "")
@@ -170,7 +151,7 @@ class NodeProcess:
             self._child.kill()
             self._child.wait()
         with self._lock:
-            for connection in (self._channel, self._client, *self._questions):
+            for connection in (self._channel, self._client):
                 if connection is not None:
                     connection.close()
         self.is_paused = False
@@ -219,7 +200,7 @@ class NodeProcess:
 
     @staticmethod
     def apply_to_all_instances() -> None:
-        """For a change of `common_rules`. The nodes work in parallel. One that exits or hangs is left out."""
+        """Apply changed `common_rules` on all nodes in parallel, skipping any that exits or hangs."""
         running = [process for process in list(NodeProcess.instances) if process.is_running]
         for process in running:
             with process._lock, suppress(OSError):
@@ -232,22 +213,17 @@ class NodeProcess:
         assert self._channel is not None
         if self.clock.follows and not self._tells_time:
             self._tells_time = True
-            tell_time(self._questions[0].fileno())
+            tell_time(self._channel.clock_socket.fileno())
         unreachable = {other.id: other.port for other in self.unreachable}
         conditions = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
         common = self.common_rules if self in self.instances else []
         rules = [rule.message for rule in (*self.rules, *common)]
         conditions |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.home.parent)}
-        self._channel.sendall(json.dumps(conditions | self._requests).encode() + b"\n")
-        self._unanswered += 1
+        self._channel.send(conditions | self._requests)
 
     def _wait_applied(self, timeout: float | None) -> None:
         assert self._channel is not None
-        self._channel.settimeout(timeout)
-        while self._unanswered:
-            if not self._channel.recv(1):
-                raise ConnectionError("it has exited")
-            self._unanswered -= 1
+        self._channel.wait_acknowledged(timeout)
 
     # --- commands ----------------------------------------------------------------------------------
 
@@ -286,7 +262,8 @@ class NodeProcess:
         replies: list[Frame] = []
         with public_errors(), closing(self.connect(REPLY_TIMEOUT, plain=plain)) as client:
             for start in range(0, len(commands), _BATCH):
-                client.send(*(batch := commands[start : start + _BATCH]))
+                batch = commands[start : start + _BATCH]
+                client.send(*batch)
                 replies += (client.receive().checked() for _ in batch)
         return replies
 

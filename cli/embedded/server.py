@@ -155,11 +155,11 @@ class _Converter(Server):
     """Loads one data file and writes the other."""
 
     def _update_files(self, directory: Path, home: Path) -> None:
-        """Its directives already name the right file."""
+        """Convert nothing, because the directives already name the right file."""
 
 
 def _write_rdb(node: NodeProcess) -> None:
-    """A `save` rule may have begun a save that lacks the latest keys."""
+    """Run SAVE, after any background save, which may lack the latest keys."""
     while True:
         try:
             node.call("SAVE")

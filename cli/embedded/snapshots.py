@@ -44,7 +44,8 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
         files = find_snapshots(source)
         home = Path(cleanup.enter_context(TemporaryDirectory(prefix="shoal-")), "node")
         home.mkdir()  # a node also has files beside its home
-        address, password = Address(LOCAL_HOST, reserve_port(cleanup)), secrets.token_hex()
+        address = Address(LOCAL_HOST, reserve_port(cleanup))
+        password = secrets.token_hex()
         own = render({**_READER, "port": address.port, "requirepass": password})
         own |= {name: directives[name] for name in ("load-commands", "databases") if name in directives}
         reader = NodeProcess(home, address, password, own)

@@ -22,7 +22,8 @@ _RANDOM_PORTS = range(10_000, 20_000)
 """These ports and their bus ports are below the range that outgoing connections use."""
 _ROOM_TO_GROW = 100
 
-METRICS_PORT, SENTINEL_PORT = "metrics-port", "cluster-sentinel-port"
+METRICS_PORT = "metrics-port"
+SENTINEL_PORT = "cluster-sentinel-port"
 EXTRA_PORTS = {
     METRICS_PORT: "metrics port",
     SENTINEL_PORT: "Sentinel port",
@@ -72,7 +73,7 @@ def plain_directive(cluster: LocalCluster) -> str:
 
 
 def extra_port(directive: str, cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
-    """The first node gets the port of the directives. The others count on, like their own ports."""
+    """Return a node's port for one of `EXTRA_PORTS`: the first node's, plus the offset of this node."""
     recorded = cluster.plain_port if directive == plain_directive(cluster) else 0
     first = values_of(directives).get(directive, str(recorded))
     if not (first.isdecimal() and len(first) <= 5 and int(first)):
@@ -97,7 +98,8 @@ def find_free_ports(host: str, count: int, *, away_from: int = 0) -> int:
 
 def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: Sequence[str]) -> None:
     """Raise CliError if one of these nodes could not listen on all of its ports."""
-    host, shared = cluster.listens_on, url_port(cluster, directives)
+    host = cluster.listens_on
+    shared = url_port(cluster, directives)
     for port in ports:
         if not cluster.standalone and port + BUS_PORT_OFFSET > MAX_PORT:
             raise CliError(
@@ -128,7 +130,7 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
 
 
 def require_free_socket(values: Mapping[str, str]) -> None:
-    """A node replaces the file of `unixsocket`. It would then get the clients of a server that is there."""
+    """Raise CliError if a server listens on `unixsocket`. The node would take over its clients."""
     path = values.get("unixsocket", "")
     if path.startswith("/"):  # any other is in the node's own folder
         with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:

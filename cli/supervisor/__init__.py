@@ -1,8 +1,10 @@
 """Process supervision for local nodes. `shoal up`, `shoal run`, `shoal torture` and the Python API use it.
 
-- processes.py: starting nodes. Start here.
+- processes.py, launch.py: starting nodes. Start here.
 - forked_nodes.py: the client of the launcher, which starts nodes by fork.
 - ports.py, port_probe.py: reserving a port, and detecting that another program has one.
+- signals.py: pausing and killing nodes.
+- control_channel.py: messages from a supervisor to an embedded node.
 - control_socket.py: requests from other programs to a supervisor.
 - process_tree.py: signaling a command together with its descendants.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import redirect_stderr
 from functools import partial
@@ -163,9 +162,9 @@ async def _wipe(testbed: Testbed, node: Node, seconds: float) -> None:
 
 
 async def _pause(node: Node, seconds: float) -> None:
-    node.send_signal(signal.SIGSTOP)
+    node.set_paused(True)
     await trio.sleep(seconds)
-    node.send_signal(signal.SIGCONT)
+    node.set_paused(False)
 
 
 async def _cut(testbed: Testbed, directions: Sequence[Direction], seconds: float) -> None:

@@ -9,7 +9,6 @@ They stay within the guarantee: one node with all acknowledged writes is only pa
 from __future__ import annotations
 
 import os
-import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -109,12 +108,12 @@ def _last_aof_file(node: Node) -> list[Path]:
 @contextmanager
 def _paused(nodes: Sequence[Node]) -> Iterator[None]:
     for node in nodes:
-        node.send_signal(signal.SIGSTOP)
+        node.set_paused(True)
     try:
         yield
     finally:
         for node in nodes:
-            node.send_signal(signal.SIGCONT)
+            node.set_paused(False)
 
 
 @contextmanager

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import shutil
-import signal
 import socket
 from collections.abc import AsyncIterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from math import ceil
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from shoal.cli.local.settings import initial_settings, write_settings
 from shoal.cli.local.state import CONFIG_FILE, LOG_FILE, SETTINGS_FILE, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, connected, open_links
+from shoal.cli.supervisor import signals
 from shoal.cli.supervisor.ports import reserve_port
 from shoal.cli.supervisor.processes import Child, Launch, spawn
 from shoal.cli.tasks import POLL_SECONDS, for_each, until
@@ -34,7 +33,10 @@ _BAN_TIMEOUTS = 5
 
 
 class Node:
-    """The tool connects to `address`, the workload to `entrance`, and other nodes to `announced`."""
+    """One node of the testbed, across restarts.
+
+    The tool connects to `address`, the workload to `entrance`, and other nodes to `announced`.
+    """
 
     def __init__(self, number: int, directory: Path, cleanup: ExitStack, *, is_plain: bool) -> None:
         self.name = f"node{number}"
@@ -65,11 +67,13 @@ class Node:
             self.entrance = Address(LOCAL_HOST, reserve_port(cleanup))
             self.fixed_directives["--cluster-plain-port"] = str(self.entrance.port)
 
-    def send_signal(self, number: int) -> None:
-        """Signal the node's own process group, which includes a child that is saving a snapshot."""
-        if self.process is not None and self.process.poll() is None:
-            with suppress(ProcessLookupError):
-                os.killpg(self.process.pid, number)
+    def set_paused(self, is_paused: bool) -> None:
+        if self.process is not None:
+            signals.set_group_paused(self.process, is_paused)
+
+    def kill(self) -> None:
+        if self.process is not None:
+            signals.kill_group(self.process)
 
     def require_running(self) -> None:
         if self.process is not None and (status := self.process.poll()) is not None:
@@ -84,14 +88,13 @@ class Node:
                 path.unlink()
 
     def wipe(self) -> None:
-        """Delete its identity too, as the loss of a volume does."""
+        """Delete the node's data and identity, as the loss of a volume does."""
         self.delete_data()
         (self.home / CONFIG_FILE).unlink()
 
     def end(self) -> None:
         if self.process is not None:
-            self.send_signal(signal.SIGKILL)
-            self.process.kill()  # a node that was just forked may not have its group yet
+            self.kill()
             self.process.wait()
 
 
@@ -141,7 +144,7 @@ class Testbed:
 
     async def kill(self, node: Node) -> None:
         node.require_running()
-        node.send_signal(signal.SIGKILL)
+        node.kill()
         for port in node.proxies:
             self.network.close_proxy(port)
         await until(lambda: node.process is None or node.process.poll() is not None)
