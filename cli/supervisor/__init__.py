@@ -1,7 +1,7 @@
 """Process supervision for local nodes. `shoal up`, `shoal run`, `shoal torture` and the Python API use it.
 
 - processes.py, launch.py: starting nodes. Start here.
-- forked_nodes.py: the client of the launcher, which starts nodes by fork.
+- forked_nodes.py, launcher_cache.py: starting nodes by fork, from a launcher that stays alive.
 - ports.py, port_probe.py: reserving a port, and detecting that another program has one.
 - signals.py: pausing and killing nodes.
 - control_channel.py: messages from a supervisor to an embedded node.

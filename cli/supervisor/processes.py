@@ -1,4 +1,4 @@
-"""Starts server processes, for `shoal up` and for embedded servers. This module must not import trio."""
+"""Starts server processes: by fork where possible, and otherwise as new programs."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from shoal.cli.supervisor.forked_nodes import ForkedNode, fork_nodes
+from shoal.cli.supervisor.forked_nodes import ForkedNode
 from shoal.cli.supervisor.launch import OUTPUT_FILE, Launch
+from shoal.cli.supervisor.launcher_cache import LAUNCHER_CACHE
 
 __all__ = ["Child", "Launch", "own_server", "spawn"]
 
@@ -29,8 +30,10 @@ def spawn(
 ) -> list[Child]:
     """Start all of the nodes, or raise OSError and leave none running. `environment` adds variables."""
     environment = {**os.environ, **(environment or {})}
-    if _may_fork(program, launches) and (forked := fork_nodes(program[-1], launches, environment)):
-        return list(forked)
+    if _may_fork(program, launches):
+        forked = LAUNCHER_CACHE.fork_nodes(program[-1], launches, environment)
+        if forked:
+            return list(forked)
     # This also follows a failure of the launcher. Each node then reports the cause in its own output.
     children: list[Child] = []
     try:
@@ -56,6 +59,9 @@ def spawn(
 
 
 def _may_fork(program: Sequence[str], launches: Sequence[Launch]) -> bool:
-    """Forking is unsafe on macOS. Without a title, a forked node would show the launcher's command line."""
+    """Whether the launcher can start these nodes.
+
+    Forking is unsafe on macOS. Without a title, a forked node would show the launcher's command line.
+    """
     has_titles = not any("--set-proc-title" in launch.arguments for launch in launches)
-    return sys.platform == "linux" and list(program) == own_server() and len(launches) > 1 and has_titles
+    return sys.platform == "linux" and list(program) == own_server() and bool(launches) and has_titles

@@ -1,7 +1,7 @@
 """The process around a server: the only code in a node that uses trio, sockets, files, clocks or entropy.
 
 - `main.py` and `startup.py` start `shoal-server`. Read them, then `node.py`, which performs the effects.
-- `launcher.py` forks several nodes for a local cluster.
+- `launcher.py` is the fork server that starts local nodes.
 - `embedded.py`, `embedded_clock.py` and `embedded_resets.py` serve the owner of an embedded node.
 - `cluster_node.py` extends `node.py` for cluster mode. A standalone node does not import it.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.

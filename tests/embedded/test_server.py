@@ -17,7 +17,7 @@ import redis
 import trio
 
 import shoal
-from shoal.support.processes import start_of
+from shoal.support.processes import parent_pids, start_of
 from tests.patience import DEADLINE_SECONDS, attempts
 
 pytestmark = pytest.mark.processes
@@ -191,6 +191,7 @@ def test_nodes_end_with_a_killed_program_despite_a_pause_and_a_forked_child(tmp_
     with subprocess.Popen([sys.executable, "-c", OWNER], env=environment, **pipes) as owner:
         pids = [int(word) for word in owner.stdout.readline().split()]
         assert len(pids) == 3 and all(map(start_of, pids))
+        pids.append(parent_pids()[pids[-1]])  # the launcher
         owner.send_signal(signal.SIGKILL)
         assert any(not any(map(start_of, pids)) for _ in attempts())
 

@@ -30,6 +30,8 @@ _PARENT = 1
 _THREADS = 17
 _START_TICKS = 19
 
+_INHERITED_FIELDS = ("Umask:", "Uid:", "Gid:", "Groups:", "Cap", "NoNewPrivs:", "Seccomp", "Cpus_allowed:")
+
 
 class _State(Enum):
     RUNNING = auto()
@@ -130,6 +132,21 @@ def parent_pids() -> dict[int, int]:
     import psutil  # installed only on systems without /proc
 
     return {process.pid: process.info["ppid"] for process in psutil.process_iter(["ppid"])}
+
+
+def inheritable_state() -> list[str]:
+    """Describe the privileges, limits and namespaces that a child would inherit, for comparison.
+
+    This needs /proc, and raises OSError without it.
+    """
+    thread = Path("/proc/thread-self")
+    status = (thread / "status").read_text("latin-1").splitlines()
+    return [
+        *(line for line in status if line.startswith(_INHERITED_FIELDS)),
+        (thread / "limits").read_text("latin-1"),
+        *(os.readlink(thread / "ns" / kind) for kind in ("net", "mnt")),
+        str(os.getpriority(os.PRIO_PROCESS, 0)),
+    ]
 
 
 def _inspect(pid: int, is_local_time: bool) -> _Status | None:
