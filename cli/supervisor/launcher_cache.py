@@ -12,7 +12,7 @@ import os
 import site
 import sys
 from collections.abc import Mapping, Sequence
-from threading import Lock
+from threading import RLock
 from typing import NamedTuple
 
 from shoal.cli.supervisor.forked_nodes import ForkedNode, Launcher
@@ -43,7 +43,7 @@ class LauncherCache:
     """Holds at most one launcher, for all threads."""
 
     def __init__(self) -> None:
-        self._lock = Lock()
+        self._lock = RLock()  # greenlets would deadlock on a Lock from before gevent's patching
         self._launcher: Launcher | None = None
         self._launcher_context: _Context | None = None
         self._previous_context: _Context | None = None
@@ -81,7 +81,7 @@ class LauncherCache:
 
     def reset_after_fork(self) -> None:
         """Forget the parent's launcher in a fork of this process."""
-        self._lock = Lock()  # another thread may have held it
+        self._lock = RLock()  # another thread may have held it
         if self._launcher is not None:
             self._launcher.disown()
             self._launcher = None
