@@ -59,6 +59,8 @@ def handle(context: LayoutContext, request: AdminRequest) -> AnswerAdmin:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
     if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # the ways on without a majority
         context.keeper_change.is_forced = True
+    if request == _TAKEOVER:
+        context.takeover_ms = context.now_ms
     return _OK if text == _OK.text else AnswerAdmin(text)
 
 

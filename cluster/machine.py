@@ -252,6 +252,10 @@ class ClusterMachine:
         """Whether a majority of the cluster record's keepers answers."""
         return not keepers.why_no_majority(self.view)
 
+    def awaits_successor(self, successor: Node) -> bool:
+        """Whether the voters and the keepers have yet to follow this node's handover to `successor`."""
+        return keepers.awaits_successor(self._context, successor)
+
     @property
     def hidden_slots(self) -> int:
         """The slots whose keys are here only as the copy of a migration."""

@@ -4,7 +4,7 @@ A node's peers judge whether it is alive, from the failure detector:
 
 - *working*: connected, and neither PFAIL nor FAIL (`Node.is_working`).
 - *timed out*: PFAIL or FAIL, and its time for a quick restart is over (`Node.has_timed_out`).
-- *lost*: timed out, with evidence beyond our own timer. It is replaced, and then forgotten.
+- *lost*: timed out, with evidence beyond our own timer (`Node.is_lost`). It is replaced, and then forgotten.
 
 Its primary judges whether it makes progress (see failover/replica_progress.py):
 
@@ -30,11 +30,6 @@ from shoal.cluster.state.view import ClusterView, Node
 def working_nodes(view: ClusterView) -> list[Node]:
     """Return the nodes that are connected and not suspected of failure, including this one."""
     return [node for node in view.nodes.values() if node.is_working]
-
-
-def is_lost(node: Node) -> bool:
-    """Whether a node has timed out, and either a quorum has marked it FAIL or it has lost its address."""
-    return node.has_timed_out and (node.fail or node.noaddr)
 
 
 # This node

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cluster.layout import health
 from shoal.cluster.layout.planning.inventory import NO_STATUS, Group, Inventory, Member
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.quorum import MIN_VOTERS
@@ -62,13 +61,12 @@ def _member(view: ClusterView, node: Node, primary: Node, known: Statuses) -> Me
     if status is not None:
         is_needed = status.is_leaving and _quorum_needs_leaving_node(view, node, known)
         return Member(node.id, status, is_needed_for_quorum=is_needed, is_stalled=is_stalled)
-    is_lost = health.is_lost(node)
     return Member(
         node.id,
         NO_STATUS,
-        is_lost=is_lost,
+        is_lost=node.is_lost,
         is_needed_for_quorum=_quorum_needs_absent_node(view, node, known),
-        is_displaced=is_lost and view.is_displaced(node),
+        is_displaced=node.is_lost and view.is_displaced(node),
         is_stalled=is_stalled,
     )
 

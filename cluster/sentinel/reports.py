@@ -72,7 +72,7 @@ def _own(context: Context) -> Report:
 def announce(context: Context) -> None:
     """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report.
 
-    With a layout, all nodes get it in durable mode, because the planner of Shoal 0.4 depends on that.
+    With a layout, all nodes get it: the choice of voters and the planner of Shoal 0.4 depend on that.
     """
     state, view = context.sentinel, context.view
     has_broken_node = _has_broken_node(context)
@@ -81,7 +81,7 @@ def announce(context: Context) -> None:
     state.had_broken_node, report = has_broken_node, _own(context)
     state.reports = {node: heard for node, heard in state.reports.items() if node in view.nodes}
     for node in view.others():
-        if view.size <= 1 or (view.spec and context.terms) or node.is_in_shard_of(view.myself):
+        if view.size <= 1 or view.spec or node.is_in_shard_of(view.myself):
             news = report._replace(link_down_ms=0), node.inbound_link
             exchange.tell(context, node, MODULE_ID, report, every_ms=REPEAT_MS, news=news)
 

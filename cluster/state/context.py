@@ -209,7 +209,10 @@ class Context:
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
-        self.voter_change, self.keeper_change = Reconfiguration(), Reconfiguration()
+        self.voter_change = Reconfiguration()
+        self.keeper_change = Reconfiguration()
+        self.takeover_ms = 0
+        """When this node was sent FAILOVER TAKEOVER, or 0 once a majority of the voters has answered."""
         self.logged_obstacle = ""
         self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}

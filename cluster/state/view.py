@@ -221,6 +221,16 @@ class Node:
         return (self.fail or self.pfail) and not self.is_early
 
     @property
+    def is_lost(self) -> bool:
+        """Whether the node has timed out, and a quorum has marked it FAIL or it has lost its address."""
+        return self.has_timed_out and (self.fail or self.noaddr)
+
+    @property
+    def is_other_server(self) -> bool:
+        """Whether the flags in its pings show that it runs Redis, Valkey or a Shoal before 0.3."""
+        return self.reports_sync and not self.counts_absence
+
+    @property
     def connected(self) -> bool:
         """Whether our outbound link to the node is up. Always true for `myself`."""
         return self.is_myself or (self.link is not None and self.link.connected)

@@ -79,12 +79,21 @@ class VoterStatus(NamedTuple):
     """Whether the sender has `cluster-replicas-vote`."""
     is_witness: bool
     """Whether the sender votes without holding data."""
+    extends_voters: bool = True
+    """Whether the sender's version gives a self-managing cluster five voters. Shoal 0.4 does not."""
 
     def encode(self) -> bytes:
-        return f"{self.ballot} {self.voters} {self.has_directive:d} {self.is_witness:d}".encode()
+        flags = f"{self.has_directive:d} {self.is_witness:d} {self.extends_voters:d}"
+        return f"{self.ballot} {self.voters} {flags}".encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> VoterStatus:
         """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
-        ballot, voters, has_directive, is_witness, *_ = payload.decode("ascii").split()
-        return cls(parse_term(ballot), parse_voter_list(voters), has_directive == "1", is_witness == "1")
+        ballot, voters, has_directive, is_witness, *later = payload.decode("ascii").split()
+        return cls(
+            parse_term(ballot),
+            parse_voter_list(voters),
+            has_directive=has_directive == "1",
+            is_witness=is_witness == "1",
+            extends_voters=later[:1] == ["1"],
+        )

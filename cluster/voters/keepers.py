@@ -29,7 +29,7 @@ from shoal.cluster.state.health import Health
 from shoal.cluster.state.record import MODULE_ID, Move, Record, parse_record
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Group, VoterList
-from shoal.cluster.voters import reconfiguration
+from shoal.cluster.voters import reconfiguration, selection
 
 NOBODY: Group = frozenset()
 """The keepers of a record that is not in force."""
@@ -69,9 +69,8 @@ def why_no_majority(view: ClusterView) -> str:
 
 def _lacks_support(node: Node) -> bool:
     """Whether a node is known to run a server that ignores the record."""
-    is_other_server = node.reports_sync and not node.counts_absence  # by the flags in its pings
     is_shoal_0_3 = node.spec is not None and not node.knows_record  # by its spec notices
-    return is_other_server or is_shoal_0_3
+    return node.is_other_server or is_shoal_0_3
 
 
 # Updates
@@ -280,8 +279,23 @@ def _reconfigure(context: Context, wanted: Group) -> None:
     is_final = update.keepers.groups == (wanted,)
     if not view.record.has_started and not is_final:
         _replicate(context, frozenset(view.nodes), update)  # all must confirm before a rival's backoff ends
-    if agree(context, update) and is_final and not why_no_majority(view):
+    if agree(context, update) and is_final and not why_no_majority(view) and not context.takeover_ms:
         change.is_forced = False
+
+
+def awaits_successor(context: Context, successor: Node) -> bool:
+    """Whether this former primary should keep running, because the keepers have yet to follow its handover.
+
+    The change may need its consent, for example if all primaries stop at once.
+    """
+    view = context.view
+    keepers = view.record.keepers
+    if view.myself.id not in keepers.ids or why_no_majority(view):
+        return False
+    if not view.votes(view.myself):
+        return True
+    has_joined = all(successor.id in group for group in (*keepers.groups, *view.voter_groups))
+    return not has_joined and successor.id in selection.wanted_group(context)
 
 
 def coordinator(view: ClusterView) -> Node:

@@ -1,7 +1,7 @@
 """Changes the voters by joint consensus, so that any two quorums overlap.
 
-How it arises: in a cluster of one or two shards, all nodes vote. Nodes join and leave, and the others learn
-of that at different times.
+How it arises: in a cluster with few shards, other nodes than the primaries vote too. Nodes join and leave,
+and the others learn of that at different times.
 Why it matters: a majority in one view need not overlap with a majority in another. A replica could be elected
 while its primary still reaches a majority of its own, and keeps serving: a split brain.
 The rule: the voters are a list with a version, and every node saves the newest one that it hears of. To
@@ -55,9 +55,11 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
 
 def advance(context: Context) -> None:
     """Change the voters if we coordinate, and announce our list. Runs in each sweep and on each status."""
+    _expire_takeover(context)
     if not context.takes_part_in_voting or context.view.awaiting_failover:
         return
-    if selection.is_coordinator(context):
+    if selection.is_coordinator(context) or selection.overrides_quorum(context):
+        _skip_needless_backoff(context)
         while _take_step(context, selection.wanted_group(context)):
             pass
     _announce(context)
@@ -84,9 +86,27 @@ def reset(context: Context) -> None:
     view.ballot = NO_TERM
     view.forgotten_voters = frozenset()
     context.voter_change = Reconfiguration()
+    context.takeover_ms = 0
 
 
 # Changing the list
+
+
+def _expire_takeover(context: Context) -> None:
+    """End our right to override the quorum, once a majority has answered since FAILOVER TAKEOVER."""
+
+    def has_answered(node: Node) -> bool:
+        return node.is_myself or node.data_received_ms > context.takeover_ms
+
+    if context.takeover_ms and context.view.is_majority_where(has_answered):
+        context.takeover_ms = 0
+
+
+def _skip_needless_backoff(context: Context) -> None:
+    """Do not wait for a proposer that has lost its slots. It is no rival, and more failovers may follow."""
+    proposer = context.view.nodes.get(context.view.ballot.node)
+    if proposer is not None and not proposer.owns_slots:
+        context.voter_change.next_ballot_ms = 0
 
 
 def _take_step(context: Context, wanted: Group) -> bool:
@@ -149,10 +169,13 @@ def _supporters(context: Context, holding: VoterList | None) -> set[str]:
 
 
 def _has_quorum(context: Context, supporters: AbstractSet[str]) -> bool:
-    """Whether the supporters include a majority of each group, or all its voters that are not forgotten."""
+    """Whether the supporters include a majority of each group, or all its voters that are not gone."""
     view = context.view
-    forgotten = view.forgotten_voters - view.nodes.keys()
-    return quorum.can_reconfigure(view.voter_groups, supporters, forgotten)
+    if selection.overrides_quorum(context):
+        gone = view.voter_ids - {node.id for node in view.nodes.values() if not node.has_timed_out}
+    else:
+        gone = view.forgotten_voters - view.nodes.keys()
+    return quorum.can_reconfigure(view.voter_groups, supporters, gone)
 
 
 def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:

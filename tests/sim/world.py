@@ -348,7 +348,7 @@ class World(Cluster):
         if not problems and self.shared is not None and not self.shared.are_equal():
             return ["the shared state differs"]
         if self.options.layout:
-            return problems or list(wrong_layout(members))
+            return problems or list(wrong_layout(members)) or wrong_voters(members)
         return problems or (wrong_voters(members) if self.options.is_small else [])
 
     # --- informing the checkers --------------------------------------------------------------------

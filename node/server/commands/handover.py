@@ -33,10 +33,9 @@ class Handover:
         The successor also takes our place among the keepers, and may need our consent for that.
         """
         assert server.cluster is not None
-        view, is_late = server.cluster.view, server.keyspace.steady_ms >= self.until_ms
-        is_outgoing = view.myself.id in view.record.keepers.ids and not view.votes(view.myself)
-        is_awaited = is_outgoing and server.cluster.machine.reaches_keepers
-        return not (server.is_primary or is_awaited) or is_late or not self.successor.connected
+        if server.keyspace.steady_ms >= self.until_ms or not self.successor.connected:
+            return True
+        return not (server.is_primary or server.cluster.machine.awaits_successor(self.successor))
 
 
 def owns_slots(server: Server) -> bool:

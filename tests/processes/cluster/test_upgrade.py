@@ -24,7 +24,12 @@ def keepers(nodes: Sequence[Node]) -> set[str]:
 
 def primaries_keep_the_record(nodes: Sequence[Node]) -> bool:
     primaries = {shard[2][2] for shard in nodes[0].ask("CLUSTER", "SLOTS")}
-    return keepers(nodes) == {",".join(sorted(primaries))}
+    named, *differing = keepers(nodes)
+    return not differing and primaries <= set(named.split(","))
+
+
+def count_voters(nodes: Sequence[Node]) -> set[int]:
+    return {len(node.cluster_info()["cluster_voters"].split(",")) for node in nodes}
 
 
 def wait_for_writes(nodes: Sequence[Node], acknowledged: list[int]) -> None:
@@ -90,6 +95,8 @@ def test_the_record_of_0_4_stays_in_force_through_an_upgrade_with_migrations(tmp
                 restart(node, command)
                 wait_for_writes(nodes, acknowledged)
                 wait_until(lambda: primaries_keep_the_record(nodes), "the record is in force")
+                count = 5 if all(each.command == SHOAL for each in nodes) else 3
+                wait_until(lambda count=count: count_voters(nodes) == {count}, f"{count} nodes vote")
                 migrate_slots(nodes, 5400, 5460, owner_of(0 if number % 2 else 8000, nodes, node))
         with connect(nodes) as client:
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]

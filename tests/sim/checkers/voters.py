@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Sequence
 from itertools import combinations
 from typing import TYPE_CHECKING
 
@@ -152,9 +153,40 @@ def wrong_voters(members: list[Node]) -> list[str]:
     }
     if lists - {view.voters}:
         return ["the nodes disagree about the voters"]
+    if view.spec is not None:
+        return _wrong_voters_for_layout(members)
     owners = [node for node in members if node.view.myself.owns_slots]
     everyone = (frozenset(node.id for node in members),)
     allowed = [everyone] if len(owners) < 3 <= len(members) else []
     if not allowed or not all(node.server.config.cluster_replicas_vote for node in owners):
         allowed.append(FIRST_LIST.groups)
     return [] if view.voters.groups in allowed else [f"the voters remain {view.voters}"]
+
+
+def _wrong_voters_for_layout(members: list[Node]) -> list[str]:
+    """The voters are members and keep the record. They survive a lost zone, and two lost nodes, if any do."""
+    view = members[0].view
+    voters = [node for node in members if node.id in view.voter_ids]
+    if view.voters.is_joint or len(voters) < len(view.voter_ids):
+        return [f"the voters remain {view.voters}"]
+    if view.record.keepers.groups != (view.voter_ids,):
+        return [f"the keepers remain {view.record.keepers}"]
+    if len(_count_by_zone(members)) >= 3 and not _survives_any_zone(voters):
+        return [f"one zone has half of the voters {voters}"]
+    if len(voters) < 5 and any(map(_could_vote, combinations(members, 5))):
+        return [f"only {voters} vote"]
+    return []
+
+
+def _could_vote(nodes: Sequence[Node]) -> bool:
+    """Whether these nodes have a majority without the spares, and without any one zone."""
+    data_nodes = sum(node.view.myself.shard_primary.owns_slots for node in nodes)
+    return 2 * data_nodes > len(nodes) and _survives_any_zone(nodes)
+
+
+def _survives_any_zone(nodes: Sequence[Node]) -> bool:
+    return all(2 * count < len(nodes) for count in _count_by_zone(nodes).values())
+
+
+def _count_by_zone(nodes: Sequence[Node]) -> Counter[str]:
+    return Counter(node.view.myself.zone for node in nodes if node.view.myself.zone)

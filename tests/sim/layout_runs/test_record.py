@@ -223,13 +223,14 @@ def test_a_new_shard_that_loses_its_first_import_and_its_replica_starts_again():
 
 
 def test_takeover_restores_a_lost_majority_of_the_keepers():
-    fleet = three_shards(2, **DURABLE)
+    fleet = three_shards(3, **DURABLE)
     write(fleet, "old")
-    lost = [fleet.owner_of(0), fleet.owner_of(8000)]
-    replica = replica_of(fleet, lost[1])
+    lost = [fleet.owner_of(slot) for slot in (0, 8000, 16000)]
+    replicas = [replica_of(fleet, primary) for primary in lost[1:]]
     kill(*lost)
     fleet.run(LONG_MS)
-    fleet.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    for replica in replicas:
+        fleet.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert final_value(fleet) == "old"
     assert fleet.info(replica)["cluster_keepers"] == ",".join(sorted(replica.view.voter_ids))
 
