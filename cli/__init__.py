@@ -7,6 +7,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `embedded`, `pytest_plugin`: the public Python API, and the fixtures built on it.
 - `shell`: `shoal cli`.
 - `throwaway`: `shoal run`.
+- `exploring`: rerunning an application's tests with faults, for the plugin and `shoal run`.
 - `torture`: testing a cluster under faults.
 - `local`: the processes and files of `shoal up`.
 - `supervisor`: ports, launching and control of local nodes, for all of the above.

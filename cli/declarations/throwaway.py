@@ -16,6 +16,7 @@ from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
 _OF_ALL_SERVERS = ("port", "password", "snapshot", "config")
+_OF_CHECKS = ("explore", "faults", "max_faults", "inject", "check_cluster", "baseline", "accept")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _FAULTS = (
     "error", "delay", "close", "lost-reply",
@@ -31,6 +32,7 @@ class Run(Declaration):
             "run",
             "run a command with a throwaway server, whose address is in REDIS_URL",
             "  shoal run -- npm test\n"
+            "  shoal run --faults all --baseline .shoal-baseline -- npm test\n"
             "  shoal run --single-shard --endpoint primary -- go test ./...\n"
             "  shoal run --snapshot seed.rdb --config 'maxmemory 10mb' -- bash",
         )
@@ -56,6 +58,13 @@ class Run(Declaration):
         add("-a", "--password", help="password of the server (default: none)")
         add("--snapshot", type=path_name, metavar="PATH", help="RDB file or backup to start from")
         add("--config", action="append", default=[], metavar="'NAME VALUE'", help="directive for every node")
+        add("--explore", action="store_true", help="run the command again for each write, and lose its reply")
+        add("--faults", metavar="LIST", help="explore these kinds of fault, such as noscript,expire or all")
+        add("--max-faults", type=positive, metavar="N", help="explore up to N of each kind (default 20)")
+        add("--inject", metavar="ID", help="repeat one run from the report of --explore")
+        add("--check-cluster", action="store_true", help="list the commands that a cluster would refuse")
+        add("--baseline", type=path_name, metavar="FILE", help="accepted findings; any other fails the run")
+        add("--accept", action="store_true", help="add the new findings to the baseline")
         add("argv", nargs=REMAINDER, metavar="COMMAND", help="the program to run, with its arguments")
         self._parser = parser
         return parser
@@ -72,11 +81,18 @@ class Run(Declaration):
             raise CliError("a single shard has one primary; leave out --primaries")
         if options.endpoint and (options.plain or not options.single_shard):
             raise CliError("--endpoint needs --single-shard, without --plain")
+        if options.check_cluster and (given or options.cluster):
+            raise CliError("--check-cluster needs a standalone server")
         if not CAN_RUN_NODES:
             raise CliError(NEEDS_POSIX)
-        from shoal.cli.throwaway.runner import run_with_server
+        from shoal.cli.throwaway.runner import Command, run_with_server
 
-        return run_with_server(request | {"standalone": not (given or options.cluster)}, command)
+        request["standalone"] = not (given or options.cluster)
+        if all(getattr(options, name) is self._parser.get_default(name) for name in _OF_CHECKS):
+            return run_with_server(request, command, Command.run)
+        from shoal.cli.throwaway.checks import Checks
+
+        return run_with_server(request, command, Checks(options).run)
 
 
 class _InsideRun(Declaration):

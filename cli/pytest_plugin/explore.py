@@ -1,129 +1,170 @@
-"""`--shoal-explore`, its marker and `--shoal-repeat`: which tests run again, and what is reported."""
+"""`--shoal-explore`, its marker and `--shoal-repeat`: which tests run again, and what their reports say."""
 
 from __future__ import annotations
 
-from collections import Counter
-from textwrap import indent
-from typing import TYPE_CHECKING
+from collections.abc import Generator
+from contextlib import suppress
+from typing import Any
 
 import pytest
 
-from shoal.cli.pytest_plugin.commands import show
-from shoal.cli.pytest_plugin.exploration import (
-    CUT_SHORT,
-    RAISES,
-    SAFE,
-    UNSTEADY,
-    WRONG,
-    Exploration,
-    writes_to_lose,
-)
-from shoal.cli.pytest_plugin.runs import Run, Runner
-
-if TYPE_CHECKING:
-    from _pytest.terminal import TerminalReporter
-
-MAX_REPLIES = 20
-NO_WRITES = "no writes to Shoal"
-_VERDICTS = (WRONG, UNSTEADY, CUT_SHORT, RAISES, SAFE, NO_WRITES)
-"""A test counts under the first that applies."""
+from shoal.cli.exploring.commands import show
+from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration, has_exposed_command
+from shoal.cli.exploring.findings import Outcome, Result, Verdict, distinct
+from shoal.cli.exploring.kinds import parse_injection
+from shoal.cli.exploring.runs import LOST_REPLY, Injection, Run
+from shoal.cli.exploring.saved_keys import SavedKeys
+from shoal.cli.pytest_plugin.call_sites import Tracer
+from shoal.cli.pytest_plugin.failures import Hang
+from shoal.cli.pytest_plugin.rerun_threads import RerunThreads
+from shoal.cli.pytest_plugin.reruns import RepeatableTest
+from shoal.cli.pytest_plugin.sessions import read_baseline, read_kinds, runs_tests
 
 
 class Explorer:
+    """Explores each test after its call has passed. All hooks are wrappers, so no plugin is bypassed."""
+
     def __init__(self, config: pytest.Config) -> None:
-        self._config, self._runner = config, Runner()
-        config.pluginmanager.register(self._runner)
-        self._repeated, self._lose = "", 0
+        self._config = config
+        self._kinds = read_kinds(config)
+        self._baseline = read_baseline(config)
+        self._reported: set[str] = set()
+        self._threads = RerunThreads()
+        self._tracer = Tracer(config.rootpath, numbers_calls=True)
+        config.add_cleanup(self._tracer.close)
+        self._test: RepeatableTest | None = None
+        self._result: Result | None = None
+        """The current test's result. It stays if another plugin repeats the test because it has failed."""
+        self._is_in_call = False
+        self._repeated_test = ""
+        self._injection: Injection | None = None
         if (run_id := config.getoption("shoal_repeat")) is not None:
-            self._repeated, _, number = run_id.rpartition("@")
-            if not (self._repeated and number.isdecimal() and int(number)):
-                raise pytest.UsageError(f"--shoal-repeat takes TEST@NUMBER from a report, not {run_id!r}")
-            self._lose = int(number)
+            self._repeated_test, _, fault = run_id.rpartition("@")
+            self._injection = parse_injection(fault)
+            if not self._repeated_test or self._injection is None:
+                forms = "TEST@NUMBER or TEST@KIND:NUMBER"
+                raise pytest.UsageError(f"--shoal-repeat takes {forms} from a report, not {run_id!r}")
 
     def select(self, items: list[pytest.Item]) -> None:
-        if self._repeated:
-            others = [item for item in items if item.nodeid != self._repeated]
+        if self._repeated_test:
+            others = [item for item in items if item.nodeid != self._repeated_test]
             if len(others) == len(items):
-                raise pytest.UsageError(f"--shoal-repeat: the test {self._repeated} was not collected")
+                raise pytest.UsageError(f"--shoal-repeat: the test {self._repeated_test} was not collected")
             self._config.hook.pytest_deselected(items=others)
-            items[:] = [item for item in items if item.nodeid == self._repeated]
+            items[:] = [item for item in items if item.nodeid == self._repeated_test]
         for item in items:
             self._limit(item)  # a wrong marker must not stop the session halfway
 
     def _limit(self, item: pytest.Item) -> int:
         if (marker := item.get_closest_marker("shoal_explore")) is None:
-            return MAX_REPLIES if self._config.getoption("shoal_explore") else 0
-        limit = marker.kwargs.get("max_replies", MAX_REPLIES)
+            return DEFAULT_LIMIT if self._config.getoption("shoal_explore") else 0
+        limit = marker.kwargs.get("max_replies", DEFAULT_LIMIT)
         if marker.args or marker.kwargs.keys() - {"max_replies"} or not isinstance(limit, int) or limit < 0:
             raise pytest.UsageError(f"{item.nodeid}: pytest.mark.shoal_explore takes only max_replies=NUMBER")
         return limit
 
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-        is_wanted = (self._lose or self._limit(item)) and not self._config.getoption("setuponly", False)
-        if not (is_wanted and isinstance(item, pytest.Function)):
-            return None
-        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-        run = Run(self._lose)
-        if self._runner.first(item, run, nextitem, _is_worth_exploring):
-            self._explore(item, run, nextitem)
-        elif self._lose and (call := run.reports[1]).when == "call":
-            if run.lost is not None:
-                call.sections.append(("Shoal: lost reply", show(run.lost)))
-            elif call.passed:
-                call.outcome, call.longrepr = "failed", f"No reply was lost: there was no write {self._lose}."
-        elif not self._lose and _has_passed(run):
-            vars(run.reports[1])["shoal_explore"] = 0, {NO_WRITES: []}
-        for report in run.reports:
-            item.ihook.pytest_runtest_logreport(report=report)
-        item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
-        return True
+    # --- hooks -------------------------------------------------------------------------------------
 
-    def _explore(self, item: pytest.Function, first: Run, nextitem: pytest.Item | None) -> None:
-        """Change the reports of the first run. The findings travel with them, for xdist."""
-        terminal = self._config.pluginmanager.get_plugin("terminalreporter")
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
+        is_wanted = (self._injection or self._limit(item)) and runs_tests(self._config)
+        if is_wanted and isinstance(item, pytest.Function):
+            self._test = RepeatableTest(item, self._tracer, self._threads)
+        try:
+            with self._threads.muting_abandoned():
+                return (yield)
+        finally:
+            self._test = None
+            self._result = None
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, object, object]:
+        """Prepare the keys after the fixtures of wider scopes, which come first and only once."""
+        if self._test is not None and request.scope == "function":
+            self._test.prepare_keys()
+        return (yield)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        if self._test is None or self._test.is_rerunning:
+            return (yield)
+        self._is_in_call = True
+        try:
+            with self._test.calling(self._injection):
+                return (yield)
+        finally:
+            self._is_in_call = False
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(
+        self, call: pytest.CallInfo[Any]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        test = self._test
+        if test is None:
+            return report
+        test.note_report(report, call)
+        if test.is_rerunning:
+            if call.when == "call" and report.failed:  # a subtest logs its own report
+                report.outcome = "passed"
+        elif call.when == "teardown":
+            return test.teardown_report(report)
+        elif call.when == "call" and not self._is_in_call:
+            self._complete(test, report)
+        return report
+
+    # --- exploring ---------------------------------------------------------------------------------
+
+    def _complete(self, test: RepeatableTest, report: pytest.TestReport) -> None:
+        """Add the result to the report of the call, with which it reaches the controller of xdist."""
+        if self._injection is not None:
+            _describe_repetition(test.first, self._injection, report)
+            return
+        if not report.passed or hasattr(report, "wasxfail"):
+            return
+        if self._result is None:
+            self._result = self._explore(test)
+        vars(report)["shoal_explore"] = self._result.to_json()
+        if self._result.findings and not self._config.getoption("shoal_accept"):
+            report.outcome = "failed"
+            report.longrepr = "\n\n".join(finding.report for finding in distinct(self._result.findings))
+
+    def _explore(self, test: RepeatableTest) -> Result:
+        if test.first.failure is not None:  # in a subtest, or before another plugin repeated it
+            return Result(test.name, [Outcome(Verdict.FLAKY)])
+        if not has_exposed_command(test.first, self._kinds):
+            return Result(test.name)
+        item = test.item
         if cancel_timer := getattr(item.ihook, "pytest_timeout_cancel_timer", None):
             cancel_timer(item=item)  # that of pytest-timeout is meant for one run
-
-        def rerun(run: Run) -> Run:
-            if terminal is not None and run.lose and not run.finds_call_site:
-                terminal.write("+", flush=True)
-            return self._runner.again(item, run, item.parent)
-
-        _, call, teardown = first.reports
-        exploration = Exploration(item.nodeid, first)
-        if exploration.check_control(first):  # its teardown may have failed
-            exploration.explore(rerun, self._limit(item))
-        # The last run has no fault, so that later tests find what they usually do.
-        last = self._runner.again(item, Run(), nextitem)
-        exploration.check_control(last)
-        if teardown.passed and last.reports[-1].failed:  # only this one has ended the wider fixtures
-            first.reports[-1] = last.reports[-1]
-        vars(call)["shoal_explore"] = exploration.lost_replies, exploration.findings
-        if WRONG in exploration.findings:
-            call.outcome, call.longrepr = "failed", "\n\n".join(exploration.findings[WRONG])
-
-
-def _has_passed(run: Run) -> bool:
-    return run.error is None and all(each.passed and not hasattr(each, "wasxfail") for each in run.reports)
+        keys_after_call = SavedKeys()
+        result = Result(test.name)
+        with test.rerunning():
+            try:
+                exploration = Exploration(
+                    test, test.run(None, stays_set_up=True), self._baseline, self._reported
+                )
+                result = exploration.result
+                exploration.check_clean(test.first)
+                exploration.explore(self._kinds, self._limit(item))
+                if not exploration.check_clean(test.finish()):
+                    keys_after_call.restore()
+            except pytest.exit.Exception:
+                raise
+            except (Exception, Hang) as error:  # as from another plugin's hook; it must not end the session
+                result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=f"Exploring stopped at {error!r}."))
+                with suppress(Exception, Hang):
+                    test.finish()
+        return result
 
 
-def _is_worth_exploring(run: Run) -> bool:
-    return _has_passed(run) and not run.lose and bool(writes_to_lose(run))
-
-
-def summarize(terminal: TerminalReporter, reports: list[pytest.TestReport]) -> None:
-    """The wrong results are among the failures. This lists the rest."""
-    terminal.section("Shoal: lost replies")
-    if not reports:
-        terminal.line("Nothing was explored: no test has passed.", yellow=True)
-        return
-    results = [(report.nodeid, report.shoal_explore[0], report.shoal_explore[1]) for report in reports]
-    for verdict in (RAISES, CUT_SHORT, UNSTEADY):
-        for nodeid, _, findings in results:
-            if verdict in findings:
-                terminal.line(f"{nodeid}: {verdict}", yellow=True)
-                terminal.line(indent("\n".join(findings[verdict]), "  "))
-    tests = Counter(min(findings, key=_VERDICTS.index, default=SAFE) for _, _, findings in results)
-    counts = ", ".join(f"{verdict}: {tests[verdict]}" for verdict in _VERDICTS if tests[verdict])
-    terminal.line(f"Replies lost: {sum(lost for _, lost, _ in results)}. Tests: {len(results)} ({counts}).")
+def _describe_repetition(run: Run, injection: Injection, report: pytest.TestReport) -> None:
+    if run.hit is not None:
+        report.sections.append((f"Shoal: {injection.kind.replace('-', ' ')}", show(run.hit.command)))
+    elif report.passed:
+        report.outcome = "failed"
+        if injection.kind == LOST_REPLY:
+            report.longrepr = f"No reply was lost: there was no write {injection.number}."
+        else:
+            report.longrepr = f"The fault {injection} never fired: the test sent too few such commands."

@@ -10,11 +10,11 @@ import pytest
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
-    from _pytest.terminal import TerminalReporter
 
     from shoal.cli.embedded import Cluster, Server, SingleShard
     from shoal.cli.pytest_plugin.marker import Marker
     from shoal.cli.pytest_plugin.servers import Servers
+    from shoal.cli.pytest_plugin.sessions import ExplorationReport
 
 _EXPLORER = "shoal-explorer"
 _SERVERS = "shoal-servers"
@@ -46,12 +46,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="run each passing test again for each of its writes, with that one reply lost",
     )
+    group.addoption(
+        "--shoal-faults",
+        metavar="LIST",
+        help="explore these kinds of fault: all, or some of lost-reply, close, noscript, expire,"
+        " drop-subscribers, readonly and lost-write",
+    )
     group.addoption("--shoal-repeat", metavar="ID", help="repeat one run from the report of --shoal-explore")
     group.addoption(
         "--shoal-check-cluster",
         action="store_true",
         help="list the commands to a standalone server that a cluster would refuse",
     )
+    group.addoption(
+        "--shoal-baseline",
+        metavar="FILE",
+        help="accepted findings of exploring and of the cluster check; any other finding fails the run",
+    )
+    group.addoption("--shoal-accept", action="store_true", help="add the new findings to the baseline")
     parser.addini("shoal_config", "directives for every Shoal node, one per line", type="linelist")
 
 
@@ -83,6 +95,11 @@ def pytest_configure(config: pytest.Config) -> None:
         # Of two plugins with the same fixture, the one that was registered last wins.
         config.pluginmanager.import_plugin("shoal.cli.pytest_plugin.drop_in")
     config.addinivalue_line("markers", "shoal_explore(max_replies): run this test as with --shoal-explore")
+    if config.getoption("shoal_accept") and config.getoption("shoal_baseline") is None:
+        raise pytest.UsageError("--shoal-accept needs --shoal-baseline=FILE")
+    if config.getoption("shoal_faults") is not None:
+        config.option.shoal_explore = True
+    config.pluginmanager.register(_ResultListener(config))
     if config.getoption("shoal_check_cluster"):
         from shoal.cli.pytest_plugin.cluster_check import ClusterCheck
 
@@ -100,18 +117,26 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         explorer.select(items)
 
 
-def pytest_terminal_summary(terminalreporter: TerminalReporter, config: pytest.Config) -> None:
-    stats = terminalreporter.stats
-    reports = [
-        each
-        for kind in ("failed", "passed")
-        for each in stats.get(kind, ())
-        if hasattr(each, "shoal_explore")
-    ]
-    if reports or (config.getoption("shoal_explore") and not config.getoption("shoal_repeat")):
-        from shoal.cli.pytest_plugin.explore import summarize
+class _ResultListener:
+    """Starts the report of exploring. The controller of xdist learns of a marker only from a result."""
 
-        summarize(terminalreporter, reports)
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._report: ExplorationReport | None = None
+        if config.getoption("shoal_explore") and config.getoption("shoal_repeat") is None:
+            self._started_report()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if result := getattr(report, "shoal_explore", ""):
+            self._started_report().add(result)
+
+    def _started_report(self) -> ExplorationReport:
+        from shoal.cli.pytest_plugin.sessions import ExplorationReport
+
+        if self._report is None:
+            self._report = ExplorationReport(self._config)
+            self._config.pluginmanager.register(self._report)
+        return self._report
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

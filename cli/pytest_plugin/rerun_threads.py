@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -25,32 +25,56 @@ def blocked_clients() -> set[tuple[NodeProcess, str]]:
 
 
 class RerunThreads:
-    """Those that start until `patch` is undone. They are daemons, so that none can keep pytest alive."""
+    """The threads that reruns start. They are daemons, so that none can keep pytest alive."""
 
-    def __init__(self, patch: pytest.MonkeyPatch, takes_error: Callable[[BaseException], bool]) -> None:
-        self._threads: list[threading.Thread] = []
-        self._are_abandoned = False
-        usual_start, usual_hook = threading.Thread.start, threading.excepthook
+    def __init__(self) -> None:
+        self._started: list[threading.Thread] = []
+        self._abandoned: list[threading.Thread] = []
+
+    @contextmanager
+    def tracking(self, on_error: Callable[[BaseException], None]) -> Iterator[None]:
+        """Note the threads that start within the block, and report the exceptions that end any thread."""
+        original_start = threading.Thread.start
+        self._started = []
 
         def start(thread: threading.Thread) -> None:
             thread.daemon = True
-            usual_start(thread)
-            self._threads.append(thread)
+            original_start(thread)
+            self._started.append(thread)
 
-        def on_error(ending: threading.ExceptHookArgs) -> None:
-            if not (self._are_abandoned or (ending.exc_value and takes_error(ending.exc_value))):
-                usual_hook(ending)
+        def excepthook(ending: threading.ExceptHookArgs) -> None:
+            if ending.thread not in self._abandoned and ending.exc_value is not None:
+                on_error(ending.exc_value)
 
-        patch.setattr(threading.Thread, "start", start)
-        patch.setattr(threading, "excepthook", on_error)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(threading.Thread, "start", start)
+            patch.setattr(threading, "excepthook", excepthook)
+            yield
 
     def abandon(self, spared: set[tuple[NodeProcess, str]]) -> None:
-        """End their blocking commands with an error, or they would take the elements of later tests."""
-        self._are_abandoned = True
-        alive = [thread for thread in self._threads if thread.is_alive()]
+        """End the blocking commands of a failed run, or they would take the elements of later tests."""
+        alive = [thread for thread in self._started if thread.is_alive()]
+        self._abandoned += alive
         if alive and (clients := blocked_clients() - spared):
             for process, number in clients:
                 with suppress(Error):
                     process.call("CLIENT", "UNBLOCK", number, "ERROR")
             for thread in alive:
-                thread.join(_JOIN_SECONDS)
+                threading.Thread.join(thread, _JOIN_SECONDS)  # a subclass may raise its error there
+
+    @contextmanager
+    def muting_abandoned(self) -> Iterator[None]:
+        """Keep the late exception of an abandoned thread from failing another test."""
+        original_hook = threading.excepthook
+        self._abandoned = [thread for thread in self._abandoned if thread.is_alive()]
+
+        def excepthook(ending: threading.ExceptHookArgs) -> None:
+            if ending.thread not in self._abandoned:
+                original_hook(ending)
+
+        threading.excepthook = excepthook
+        try:
+            yield
+        finally:
+            if threading.excepthook is excepthook:  # or a fixture of a wider scope has set its own
+                threading.excepthook = original_hook

@@ -15,6 +15,9 @@ from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.server import Server
 from shoal.cli.errors import CliError
+from shoal.cli.exploring.observation import observing
+from shoal.cli.exploring.runs import Injection, Observation
+from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.network.addresses import LOCAL_HOST
 from shoal.cli.throwaway.server import Throwaway
 
@@ -30,6 +33,11 @@ class Actions:
         self._never_fired: list[str] = []
         self._recording = ExitStack()
         self._commands: list[tuple[str, ...]] | None = None
+        self._observing = ExitStack()
+        self._observation = Observation()
+        self._first_keys: SavedKeys | None = None
+        self._never_fired_at_first: list[str] | None = None
+        """Set once the command is run again. A rerun may end before the command's own faults fire."""
 
     def perform(self, action: str, arguments: dict[str, Any]) -> object:
         try:
@@ -41,9 +49,34 @@ class Actions:
         """Kill the nodes. Returns all faults that never fired, also those whose error a script ignored."""
         for process in self._processes.values():
             process.kill()  # a busy node would delay the end of its rules
-        with suppress(Error), self._recording:
+        with suppress(Error), self._recording, self._observing:
             self.do_clear_faults()
-        return self._never_fired
+        return self._never_fired if self._never_fired_at_first is None else self._never_fired_at_first
+
+    # --- exploring ---------------------------------------------------------------------------------
+
+    def do_start_observing(self, injection: list[Any] | None) -> None:
+        """Record the next run of the command, and inject its fault. Each run starts as the first has."""
+        if self._first_keys is None:
+            self._first_keys = SavedKeys()
+        else:
+            self._start_over(self._first_keys)
+        block = observing(Injection(*injection) if injection else None)
+        self._observation = self._observing.enter_context(block)
+
+    def do_stop_observing(self) -> tuple[object, ...]:
+        self._observing.close()
+        return self._observation.commands, self._observation.has_ttl
+
+    def _start_over(self, keys: SavedKeys) -> None:
+        with suppress(Error):
+            self.do_clear_faults()
+        if self._never_fired_at_first is None:
+            self._never_fired_at_first = list(self._never_fired)
+        self.do_reset()
+        for process in self._processes.values():
+            process.call("SCRIPT", "FLUSH")
+        keys.restore()
 
     # --- commands and the clock --------------------------------------------------------------------
 

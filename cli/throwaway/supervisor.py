@@ -1,7 +1,7 @@
 """The process that supervises the nodes of a run. It talks to the runner on its standard streams.
 
 1. It reads the request, starts the server, and replies with the command's variables.
-2. It reads the command's pid, and serves the control socket.
+2. It serves the control socket, and reads the command's pid each time that starts.
 3. Its input ends when the runner is done or dead. It cleans up, and replies with the faults that never fired.
 """
 
@@ -40,11 +40,13 @@ def _supervise(request: Request, runner: BinaryIO) -> list[str]:
         actions = Actions(server)
         listener = cleanup.enter_context(control_socket.listen(folder))
         _reply(result=server.variables())
-        if line := runner.readline():
-            command = identify(int(line))
+        commands = []
+        _serve_requests(listener, actions, runner)
+        while line := runner.readline():
+            commands = [identify(int(line))]
             _serve_requests(listener, actions, runner)
-            listener.close()
-            process_tree.terminate([command])
+        listener.close()
+        process_tree.terminate(commands)
         return actions.finish()
 
 

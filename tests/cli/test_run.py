@@ -47,6 +47,10 @@ def test_the_command_keeps_its_arguments_streams_and_status(place):
         (["run", "--standalone", "--replicas", "0", "echo"], 1, "--replicas is for a cluster"),
         (["run", "--config", "maxmemory much", "echo"], 1, "maxmemory"),
         (["run", "--endpoint", "primary", "echo"], 1, "needs --single-shard"),
+        (["run", "--faults", "fire", "echo"], 1, "not 'fire'"),
+        (["run", "--inject", "close", "echo"], 1, "KIND:NUMBER"),
+        (["run", "--baseline", "accepted.txt", "echo"], 1, "needs --explore"),
+        (["run", "--explore", "true"], 1, "Nothing was explored"),
         (["run", "--config", "dir .", "echo"], 1, "sets dir itself"),
         (["run", "--snapshot", "missing.rdb", "echo"], 1, "missing.rdb"),
         (["run", "shoal", "fault", "close", "GET"], 1, "'close' on GET never fired"),
@@ -229,3 +233,31 @@ def test_a_node_of_a_cluster_is_named_by_a_key(place):
     says "Restarted node ${REDIS_NODES#*,}" shoal restart
     """
     place.passes(script, "--primaries", "2", "--replicas", "0")
+
+
+def test_exploring_reruns_the_command_and_a_baseline_accepts_its_findings(place):
+    script = 'shoal cli MGET a b; test "$(shoal cli --raw INCR n || shoal cli --raw INCR n)" = 1'
+    command = ("--", "sh", "-c", script)
+    run = ("shoal", "run", "--explore", "--check-cluster", "--baseline", "accepted.txt")
+    status, _, report = place.call("shoal", "run", "--explore", *command)
+    assert status == 1 and "INCR is not idempotent" in report and "--inject 1" in report
+    assert place.call("shoal", "run", "--inject", "1", *command)[0] == 1
+    assert place.call(*run, "--accept", *command)[0] == 0
+    accepted = (place.folder / "accepted.txt").read_text().splitlines()
+    assert accepted[1:] == ["cross-slot | MGET | a b", "lost-reply | INCR | n"]
+    status, _, report = place.call(*run, *command)
+    assert status == 0 and "in the baseline: 1" in report
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_a_rerun_ends_with_its_runner(place, number):
+    script = "if test -e pid; then echo $$ > pid; exec sleep 1000; fi; touch pid; shoal cli INCR n"
+    path = place.folder / "pid"
+    with place.start("shoal", "run", "--explore", "--", "sh", "-c", script) as runner:
+        for _ in attempts():
+            if path.exists() and path.read_text():
+                break
+        rerun = identify(int(path.read_text()))
+        runner.send_signal(number)
+        runner.communicate(timeout=DEADLINE_SECONDS)  # the supervisor has the same standard error
+    assert not rerun.is_alive() and place.leftovers == []

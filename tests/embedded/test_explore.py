@@ -42,7 +42,7 @@ def test_the_readme_has_the_real_report_and_its_option_repeats_the_run(tmp_path:
 
 def test_the_guide_has_the_real_reports_also_under_xdist(tmp_path: Path) -> None:
     reports = save_examples("docs/guides/failures.md", tmp_path)
-    assert "Replies lost: 2. Tests: 1 (safe: 1)." in run_pytest(tmp_path)
+    assert "Replies lost: 2. Tests: 1 (survived: 1)." in run_pytest(tmp_path)
     output = run_pytest(
         tmp_path, "-pxdist.plugin", "-n2", "--shoal-explore", "--shoal-check-cluster", status=1
     )
@@ -62,31 +62,35 @@ def test_six_failures_are_found_and_none_in_the_safe_versions(tmp_path: Path) ->
         ("LPUSH", "queued twice"),
         ("RPOP", "the job is lost"),
     ]
-    assert "(wrong result: 4, safe: 5)" in output
+    assert "(wrong result: 4, survived: 5)" in output
     assert re.search(r'Sent by: .*queue.enqueue\("os.getpid"\)\nThrough: +rq/', output)
 
 
 def test_each_style_of_test_gets_its_verdict(tmp_path: Path) -> None:
     options = (
-        "--shoal-explore --shoal-env=REDIS_URL --shoal-as-redis -Werror -p pytest_asyncio.plugin "
+        "-v --shoal-explore --shoal-env=REDIS_URL --shoal-as-redis -Werror -p pytest_asyncio.plugin "
         "-p pytest_trio.plugin -o asyncio_default_fixture_loop_scope=function"
     )
     output = run_suite(tmp_path, "explored.py", options, 1)
     names = re.findall(r"def test_(\w+)", (SUITES / "explored.py").read_text())
-    for verdict in ("wrong", "raises", "differs"):
-        pattern = r"Repeat: .*::test_(wrong\w+)@" if verdict == "wrong" else rf"::test_(\w+): {verdict}"
+    for verdict, pattern in (
+        ("wrong", r"wrong result after .*::test_(\w+)@"),
+        ("raises", r"error propagated after .*::test_(\w+)@"),
+        ("differs", r"::test_(\w+): differs"),
+    ):
         assert set(re.findall(pattern, output)) == {name for name in names if name.startswith(verdict)}, (
             output
         )
     for expected in (
-        "12 failed, 11 passed",
+        "15 failed, 15 passed",
+        "test_not_all_alike_commands: not fully explored\n.*skipped 29 of 30",
         "test_not_all: not fully explored",
-        "safe: 2, no writes to Shoal: 1",
+        "error handled: 1, error propagated: 4, survived: 2, nothing to try: 2",
         r'Sent by: .*return await shoal_redis_async.incr\("task"\)',
         r'Sent by: .*redisdb.incr\("thread"\)',
         "INCRBY trio 1\nThen: +assert 2 == 1",
         "of_a_cluster@2",
-        "reads its own change.*\n.*despite_watch@1",
+        "read its own change.*\n.*despite_watch@1",
         "Then: +Hang: ",
     ):
         assert re.search(expected, output), output
@@ -96,6 +100,7 @@ def test_each_style_of_test_gets_its_verdict(tmp_path: Path) -> None:
     ("run_id", "status", "message"),
     [
         ("test_credit.py::test_a_charge@3", 1, "No reply was lost"),
+        ("test_credit.py::test_a_charge@expire:1", 1, "never fired"),
         ("test_credit.py::test_other@1", 4, "was not collected"),
         ("test_credit.py::test_a_charge", 4, "takes TEST@NUMBER"),
     ],
@@ -109,3 +114,108 @@ def test_each_kind_that_a_cluster_refuses_is_listed_once(tmp_path: Path) -> None
     output = run_suite(tmp_path, "not_for_a_cluster.py", "--shoal-check-cluster", 0)
     assert re.findall(r"test: \S+::(.*)", output) == [f"test_refused[{number}]" for number in range(9)]
     assert re.search(r"Undeclared keys.*\n.*\n +keys: hidden\n", output)
+
+
+def findings_of(output: str, variant: str) -> set[tuple[str, ...]]:
+    return set(
+        re.findall(rf"^  {variant}.py:\d+: \w+: (.*) after (\S+) .*::test_(\w+)", output, re.MULTILINE)
+    )
+
+
+def test_each_kind_finds_its_bugs_with_and_without_retries_and_none_after_the_fix(tmp_path: Path) -> None:
+    shutil.copy(SUITES / "failover_bugs.py", tmp_path)
+    output = run_suite(tmp_path, "failover_tests.py", "--shoal-faults=all,lost-write", 1)
+    output += run_suite(tmp_path, "failover_tests.py", "--shoal-faults=readonly -ksave", 1)
+    with_any_client = {
+        ("wrong result", "lost-reply", "charge"),
+        ("wrong result", "lost-reply", "lock"),
+        ("lost TTL", "lost-reply", "rate_limit"),
+        ("lost TTL", "close", "rate_limit"),
+        ("lost TTL", "close", "session"),
+        ("no recovery", "noscript", "script"),
+        ("crash", "expire", "cache"),
+        ("lost TTL", "expire", "cart"),
+        ("no recovery", "drop-subscribers", "subscriber"),
+        ("no recovery", "readonly", "save"),
+        ("crash", "lost-write", "order"),
+    }
+    assert findings_of(output, "buggy_retrying") == {
+        *with_any_client,
+        ("wrong result", "lost-reply", "queue"),
+    }
+    assert findings_of(output, "buggy_plain") == {
+        *with_any_client,
+        ("lost element", "lost-reply", "queue"),
+        ("lost TTL", "lost-reply", "session"),
+        ("crash", "lost-reply", "view"),
+    }
+    assert not re.search(r"FAILED .*\[fixed|differs between runs", output), output
+
+
+QUEUE = """
+def enqueue(redis, job):
+    redis.rpush("jobs", job)
+    redis.mget("a", job)
+"""
+QUEUE_TESTS = """
+import app, pytest
+
+@pytest.mark.parametrize("job", "xyz")
+def test_it(shoal_redis, job):
+    shoal_redis.rpush("jobs", "earlier")
+    app.enqueue(shoal_redis, job)
+    assert shoal_redis.llen("jobs") == 2
+"""
+
+
+def test_a_baseline_survives_moved_lines_and_only_new_findings_fail(tmp_path: Path) -> None:
+    options = ("--shoal-explore", "--shoal-check-cluster", "--shoal-baseline=accepted.txt")
+    (tmp_path / "app.py").write_text(QUEUE)
+    (tmp_path / "test_it.py").write_text(QUEUE_TESTS)
+    assert "reached by 3 tests" in run_pytest(tmp_path, *options, "--shoal-accept")
+    assert sorted((tmp_path / "accepted.txt").read_text().splitlines()[1:]) == [
+        'cross-slot | MGET | app.py enqueue: redis.mget("a", job)',
+        'lost-reply | RPUSH | app.py enqueue: redis.rpush("jobs", job)',
+    ]
+    (tmp_path / "app.py").write_text(f"\n\n{QUEUE}")
+    assert "Replies lost: 0. Tests: 3 (known finding: 3)." in run_pytest(tmp_path, *options)
+    (tmp_path / "app.py").write_text(f"{QUEUE}    redis.exists('a', 'b')")
+    assert re.search(r"(?s)line: app.py:5.*3 passed", run_pytest(tmp_path, *options, status=1))
+
+
+RERUN_PLUGIN = """
+from _pytest.runner import runtestprotocol
+
+def pytest_runtest_protocol(item, nextitem):
+    reports = runtestprotocol(item, log=False, nextitem=nextitem)
+    if any(report.failed for report in reports):
+        reports = runtestprotocol(item, log=False, nextitem=nextitem)
+    for report in reports:
+        item.ihook.pytest_runtest_logreport(report=report)
+    return True
+"""
+
+
+def test_a_plugin_that_repeats_failed_tests_works_and_cannot_hide_a_finding(tmp_path: Path) -> None:
+    save_examples("README.md", tmp_path)
+    (tmp_path / "conftest.py").write_text(RERUN_PLUGIN)
+    (tmp_path / "test_flaky.py").write_text("RESULTS = [1, 0]\ndef test_it(): assert RESULTS.pop()")
+    output = run_pytest(tmp_path, "--shoal-explore", status=1)
+    assert "FAILED test_credit.py" in output and "1 failed, 1 passed" in output
+
+
+@pytest.mark.parametrize(
+    ("option", "status", "message"),
+    [
+        ("-q", 1, "Nothing was explored"),
+        ("--collect-only", 0, "1 test collected"),
+        ("--shoal-faults=fire", 4, "not 'fire'"),
+        ("--shoal-baseline=test_it.py", 4, "is not a baseline"),
+        ("--shoal-accept", 4, "needs --shoal-baseline"),
+    ],
+)
+def test_a_session_that_explores_nothing_says_why(
+    tmp_path: Path, option: str, status: int, message: str
+) -> None:
+    (tmp_path / "test_it.py").write_text("def test_it(): pass")
+    assert message in run_pytest(tmp_path, "--shoal-explore", option, status=status)

@@ -1,8 +1,10 @@
 """Tests in many styles. Each name begins with the verdict of exploring."""
 
 import asyncio
+import gc
 import itertools
 import os
+import secrets
 import threading
 import unittest
 import uuid
@@ -11,8 +13,9 @@ from urllib.parse import urlparse
 
 import pytest
 import redis
+from hypothesis import given, settings, strategies
 
-from shoal.cli.pytest_plugin import runs
+from shoal.cli.exploring import runs
 
 APP = redis.Redis("127.0.0.1", urlparse(os.environ["REDIS_URL"]).port, db=2)
 NAMES, RUNS, PAIRS = itertools.cycle("xyz"), itertools.count(), itertools.count()
@@ -139,9 +142,68 @@ def test_raises_in_a_thread(shoal_server):
 
 
 @pytest.mark.shoal_explore(max_replies=1)
-def test_safe_alike_commands(shoal_redis):
+def test_not_all_alike_commands(shoal_redis):
     for number in range(30):
         shoal_redis.set(f"user:{number}:{uuid.uuid4()}", number)
+
+
+def test_wrong_in_the_second_of_two_alike_writes(shoal_redis):
+    for field in ("requests", "credit"):
+        shoal_redis.hincrby("account", field)
+    assert shoal_redis.hget("account", "credit") == b"1"
+
+
+def test_safe_with_a_random_token(shoal_redis):
+    shoal_redis.set(f"session:{secrets.token_urlsafe(64)}", 1)
+
+
+def test_handled_although_the_next_call_is_equal(shoal_server):
+    with shoal_server.client(retry=None) as client:
+        assert [view(client) for _ in range(2)] == [200, 200]
+
+
+def view(client):
+    try:
+        client.incr("visits")
+    except redis.ConnectionError:
+        return 503
+    return 200
+
+
+def test_raises_and_leaves_a_file_open(shoal_server, tmp_path):
+    log = (tmp_path / "log").open("w")
+    with shoal_server.client(retry=None) as client:
+        client.set("k", 1)
+    log.close()
+
+
+def test_finds_no_garbage():
+    gc.collect()
+
+
+class ThreadWithRaisingJoin(threading.Thread):
+    def join(self, timeout=None):
+        raise RuntimeError
+
+
+@pytest.mark.shoal_explore(max_replies=1)
+def test_wrong_beside_a_thread_that_raises_in_join(shoal_redis):
+    worker = ThreadWithRaisingJoin(target=APP.blpop, args=["signal"])
+    count = APP.incr("k")
+    worker.start()
+    while not APP.info("clients")["blocked_clients"]:
+        assert worker.is_alive()
+    assert count == 1
+    APP.rpush("signal", 1)
+    threading.Thread.join(worker)
+
+
+class TestProperties:
+    @settings(max_examples=1, deadline=None, database=None)
+    @given(amount=strategies.just(3))
+    def test_wrong_hypothesis_method(self, amount):
+        APP.delete("sum")
+        assert APP.incrby("sum", amount) == amount
 
 
 def test_safe_beside_its_own_fault(shoal_server, shoal_redis):
@@ -173,13 +235,14 @@ def test_differs_as_it_passes_once(shoal_redis):
 
 def test_differs_as_it_fails_once(shoal_redis):
     shoal_redis.set("k", 1)
-    assert next(PAIRS) != 1
+    assert next(PAIRS) != 2  # the first run with a fault
 
 
 @pytest.mark.shoal(primaries=2, replicas=0, password="secret")
 def test_wrong_on_both_ports_of_a_cluster(shoal_plain_cluster):
     with shoal_plain_cluster.plain_client() as plain, shoal_plain_cluster.nodes[1].client() as usual:
-        assert (plain.incr("plain"), usual.incr("a")) == (1, 1)
+        assert plain.incr("plain") == 1
+        assert usual.incr("a") == 1
 
 
 class TestImpatient:
@@ -187,7 +250,7 @@ class TestImpatient:
     @staticmethod
     def _impatient():
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(runs, "PATIENCE_SECONDS", 2)
+            patch.setattr(runs, "HANG_TIMEOUT_SECONDS", 2)
             yield
 
     def test_wrong_as_it_hangs(self, shoal_server, shoal_redis):

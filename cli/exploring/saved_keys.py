@@ -20,7 +20,7 @@ _Definitions = dict[int, list[Command]]
 
 
 class SavedKeys:
-    """Those of all running nodes. If a node refuses, a run without a fault shows whether that matters."""
+    """A copy of the data of all running nodes. If a node refuses, a clean run shows whether that matters."""
 
     def __init__(self) -> None:
         self._saved: dict[NodeProcess, dict[int, _Keys]] = {}
@@ -33,7 +33,7 @@ class SavedKeys:
                 self._definitions[process] = _read_definitions(process)
 
     def restore(self) -> None:
-        """The keys come last, so that a new index has them at once."""
+        """Put the data back. The keys come last, so that a new index has them at once."""
         for process, functions in self._functions.items():
             with suppress(Error):
                 if process.call("FUNCTION", "DUMP").data != functions:
@@ -45,6 +45,19 @@ class SavedKeys:
             with suppress(Error):
                 for number in {*saved, *_databases(process)}:
                     _write(process, number, saved.get(number, {}))
+
+
+def read_ttls() -> dict[str, bool]:
+    """Return whether each key of the running nodes has a TTL."""
+    has_ttl = {}
+    for process in list(NodeProcess.instances):
+        with suppress(Error):
+            for number in _databases(process):
+                keys = _names(process, number)
+                replies = _call(process, number, [("PTTL", key) for key in keys])
+                for key, reply in zip(keys, replies, strict=True):
+                    has_ttl[key.decode("utf-8", "surrogateescape")] = int(reply.data) != -1
+    return has_ttl
 
 
 def _read_definitions(process: NodeProcess) -> _Definitions:
@@ -66,7 +79,7 @@ def _write_definitions(process: NodeProcess, saved: _Definitions) -> None:
 
 
 def _databases(process: NodeProcess) -> list[int]:
-    """Those that have keys, if this is a primary."""
+    """List the databases that have keys. Raises Error for a replica."""
     fields = process.info("INFO", "keyspace", "replication")
     if fields["role"] != "master":
         raise Error(f"{process} is a replica")

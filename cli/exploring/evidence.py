@@ -1,0 +1,137 @@
+"""Compares a run that had a fault with a clean one: was there a retry, and has a key lost its TTL?"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from shoal.cli.embedded.rules import Received
+from shoal.cli.exploring.commands import all_keys, pattern_of
+from shoal.cli.exploring.runs import Cause, Injection, Run, Step
+
+FLUSHES = ("FLUSHALL", "FLUSHDB")
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One run with a fault, beside the clean run from which it was planned."""
+
+    injection: Injection
+    clean: Run
+    target: Step
+    """The command of the clean run at which the fault was aimed."""
+    run: Run
+    hit: Step
+    """The same command in the run with the fault."""
+    rerun: Callable[[Injection], Run]
+    """Makes a control run with another fault."""
+
+    @property
+    def cause(self) -> Cause | None:
+        return None if self.run.failure is None else self.run.failure.cause
+
+
+def was_retried(trial: Trial) -> bool:
+    """Whether the client or the application has repeated something because of the fault."""
+    hit = trial.hit
+    if _is_resent(trial):
+        return True
+    if _count(trial.run.steps)[hit.signature] > _count(trial.clean.steps)[hit.signature]:
+        return True
+    # A call that starts over may send other values, or stop before it reaches the same command.
+    leading_up = [step for step in (*trial.run.earlier_in_call(hit), hit) if step.command.exposed_to]
+    return _repeats_any(trial, leading_up)
+
+
+def repeated_earlier_write(trial: Trial) -> bool:
+    """Whether the call has repeated a write that had run before the fault."""
+    writes = [step for step in trial.run.earlier_in_call(trial.hit) if step.command.writes]
+    return _repeats_any(trial, writes, without=trial.hit)
+
+
+def _repeats_any(trial: Trial, steps: Iterable[Step], without: Step | None = None) -> bool:
+    """Whether the call has sent one of these commands more often than in the clean run."""
+    sent = _count(step for step in trial.run.call_of(trial.hit) if step is not without)
+    surplus = sent - _count(trial.clean.call_of(trial.target))
+    return any(step.signature in surplus for step in steps)
+
+
+def _is_resent(trial: Trial) -> bool:
+    """Whether the very same command is a connection's next write, within the same call.
+
+    If calls are unknown, a command that the clean run repeats too proves nothing: it may be the next test's.
+    """
+    hit = trial.hit.command
+    if trial.hit.call is None and any(
+        _is_same(hit, step.command) for step in trial.clean.after(trial.target)
+    ):
+        return False
+    have_written = set()
+    for step in trial.run.after(trial.hit):
+        command = step.command
+        if step.call != trial.hit.call or command.client in have_written:
+            continue
+        if _is_same(hit, command):
+            return True
+        if command.writes:
+            have_written.add(command.client)
+    return False
+
+
+def _is_same(one: Received, other: Received) -> bool:
+    return one.words == other.words and one.queued == other.queued
+
+
+def _count(steps: Iterable[Step]) -> Counter[object]:
+    return Counter(step.signature for step in steps if step.command.exposed_to)
+
+
+def lost_ttls(trial: Trial, run: Run) -> list[str]:
+    """List the keys that a run leaves without a TTL, although the clean run gives them one."""
+    clean = trial.clean
+    last_seen = dict(_ttl_sightings(clean.steps)) | clean.observation.has_ttl
+    expected = {key for key, has_ttl in last_seen.items() if has_ttl}
+    if run.failure is not None:
+        expected &= _given_ttl_by_call(clean, trial.target)
+    # A key with a random name is known only by its pattern.
+    persistent_patterns = {pattern_of(key) for key, has_ttl in last_seen.items() if not has_ttl}
+    patterns = set(map(pattern_of, expected)) - persistent_patterns
+    return [
+        key
+        for key in _left_without_ttl(run)
+        if key in expected or (key not in last_seen and pattern_of(key) in patterns)
+    ]
+
+
+def _given_ttl_by_call(clean: Run, target: Step) -> set[str]:
+    """Return the keys that a call leaves with a TTL, and that were not persistent before it.
+
+    A failed test skips its later calls. So only the interrupted call can be blamed for a missing TTL.
+    """
+    call = clean.call_of(target)
+    was_persistent: dict[str, bool] = {}
+    for step in call:
+        for key in all_keys(step.command):
+            was_persistent.setdefault(key, key in step.command.persistent)
+    next_seen = dict(reversed(_ttl_sightings(clean.after(call[-1]))))
+    keys = all_keys(target.command) if target.call is None else was_persistent
+    return {key for key in keys if not was_persistent[key] and next_seen.get(key, True)}
+
+
+def _ttl_sightings(steps: Sequence[Step]) -> list[tuple[str, bool]]:
+    """List in order each key that a command has found, and whether it had a TTL."""
+    sightings = []
+    for step in steps:
+        sightings += [(key, True) for key in step.command.volatile]
+        sightings += [(key, False) for key in step.command.persistent]
+    return sightings
+
+
+def _left_without_ttl(run: Run) -> list[str]:
+    """List the persistent keys at the end of a run, or at the flush with which its test cleans up."""
+    hit = run.hit
+    for step in run.after(hit) if hit else ():
+        if step.command.name in FLUSHES:
+            return sorted(step.command.persistent)
+    return sorted(key for key, has_ttl in run.observation.has_ttl.items() if not has_ttl)

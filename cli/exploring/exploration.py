@@ -1,0 +1,214 @@
+"""Explores one test: plans its faults from a clean run, injects each, and confirms the findings."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import zip_longest
+from typing import NamedTuple, Protocol
+
+from shoal.cli.exploring.baseline import Baseline, identity_of
+from shoal.cli.exploring.commands import fingerprint, show
+from shoal.cli.exploring.evidence import FLUSHES, Trial
+from shoal.cli.exploring.findings import Outcome, Result, Skipped, Verdict
+from shoal.cli.exploring.kinds import Judgment, Kind
+from shoal.cli.exploring.runs import LOST_REPLY, Injection, Run, Step
+
+DEFAULT_LIMIT = 20
+"""How many faults of each kind a test gets."""
+
+
+class Subject(Protocol):
+    """A test, or a command, that can be run again from the same data."""
+
+    @property
+    def name(self) -> str: ...
+
+    def run(self, injection: Injection | None) -> Run: ...
+
+    def repeat_option(self, injection: Injection) -> str:
+        """Return the option with which the user makes only this run."""
+
+    def limit_option(self, limit: int) -> str:
+        """Return how the user sets this limit."""
+
+
+class Target(NamedTuple):
+    kind: Kind
+    number: int
+    step: Step
+
+
+def has_exposed_command(run: Run, kinds: Sequence[Kind]) -> bool:
+    """Whether exploring may find something to try. A flush is a test's own cleanup."""
+    return any(step.command.name not in FLUSHES for kind in kinds for step in run.exposed_to(kind.name))
+
+
+class Exploration:
+    def __init__(self, subject: Subject, clean: Run, baseline: Baseline, reported: set[str]) -> None:
+        """`reported` has the identities of the findings of earlier tests, and gets those of this one."""
+        self._subject = subject
+        self._clean = clean
+        self._baseline = baseline
+        self._reported = reported
+        self._is_repeatable = True
+        self.result = Result(subject.name)
+        self.check_clean(clean)
+
+    def explore(self, kinds: Sequence[Kind], limit: int) -> None:
+        """Try up to `limit` faults of each kind.
+
+        Known findings count towards the limit. Otherwise accepting some would bring up others.
+        """
+        for kind in kinds:
+            for target in self._plan(kind, limit):
+                if not self._is_repeatable:
+                    self.result.skip(Skipped.UNSTABLE)
+                elif not self._skip_if_known(self._identity(kind, target.step)):
+                    self._try(target)
+
+    def check_clean(self, run: Run) -> bool:
+        """Note if another run without a fault fails, or has other writes. Returns whether it has passed."""
+        if run.failure is not None:
+            self._is_repeatable = False
+            self._note_unstable(f"A run without a fault fails: {run.failure.summary}")
+            return False
+        pairs = zip_longest(self._clean.exposed_to(LOST_REPLY), run.exposed_to(LOST_REPLY))
+        for number, pair in enumerate(pairs, 1):
+            if len({step and fingerprint(step.command) for step in pair}) > 1:
+                one, other = (show(step.command) if step else "missing" for step in pair)
+                self._note_unstable(f"Write {number} is {one} in one run, and {other} in another.")
+                break
+        return True
+
+    # --- planning ----------------------------------------------------------------------------------
+
+    def _plan(self, kind: Kind, limit: int) -> list[Target]:
+        """Choose the most varied targets, in the order of the test.
+
+        Each fingerprint has its turn before any has a second. So does each command name, so that many SETs
+        cannot push an INCR past the limit.
+        """
+        ranked = []
+        similar: Counter[object] = Counter()
+        names: Counter[object] = Counter()
+        for number, step in self._candidates(kind):
+            group = (step.signature, fingerprint(step.command))
+            turn = similar[group]
+            if turn == kind.max_similar:
+                self.result.skip(Skipped.SIMILAR)
+            elif kind.is_target(self._clean, step):
+                ranked.append((turn, names[turn, step.command.name], number, step))
+                similar[group] += 1
+                names[turn, step.command.name] += 1
+        if len(ranked) > limit:
+            self.result.skip(Skipped.OVER_LIMIT, len(ranked) - limit)
+            option = self._subject.limit_option(len(ranked))
+            text = (
+                f"{kind.name}: skipped {len(ranked) - limit} of {len(ranked)} faults. For all, use {option}."
+            )
+            self.result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=text))
+        chosen = [Target(kind, number, step) for _, _, number, step in sorted(ranked)[:limit]]
+        return sorted(chosen, key=lambda target: target.number)
+
+    def _candidates(self, kind: Kind) -> list[tuple[int, Step]]:
+        """Number the exposed commands, and leave out those with which a test only arranges its data.
+
+        Those are the test's own, if the application in another file sends commands too. A transaction
+        stays, because the application may have filled it.
+        """
+        has_application = any(step.site and not step.site.is_in_test_file for step in self._clean.steps)
+        candidates = []
+        for number, step in enumerate(self._clean.exposed_to(kind.name), 1):
+            if step.command.name in FLUSHES:
+                continue
+            site = kind.blames(self._clean, step).site
+            if step.command.queued or not (has_application and site and site.is_test):
+                candidates.append((number, step))
+            elif kind.is_target(self._clean, step):
+                self.result.skip(Skipped.OWN)
+        return candidates
+
+    def _identity(self, kind: Kind, step: Step) -> str:
+        return identity_of(kind.name, *kind.groups_by(kind.blames(self._clean, step)))
+
+    def _skip_if_known(self, identity: str) -> bool:
+        if identity in self._baseline:
+            self.result.skip(Skipped.ACCEPTED)
+        elif identity in self._reported:
+            self.result.skip(Skipped.REPORTED)
+        else:
+            return False
+        self.result.known.append(identity)
+        return True
+
+    # --- injecting ---------------------------------------------------------------------------------
+
+    def _try(self, target: Target) -> None:
+        """Inject one fault. A finding counts only if a clean run then passes, and the fault has it again."""
+        kind = target.kind
+        trial = self._inject(target)
+        if trial is None:
+            return
+        judgment = kind.judge(trial)
+        outcome = self._describe(kind, trial, judgment)
+        if judgment.verdict.is_finding:
+            if self._skip_if_known(outcome.identity):
+                return
+            second = self._inject(target) if self.check_clean(self._subject.run(None)) else None
+            if second is not None and kind.judge(second).verdict is judgment.verdict:
+                self._reported.add(outcome.identity)
+            else:
+                outcome.verdict = Verdict.UNSTABLE
+                outcome.report = f"This could not be confirmed:\n{outcome.report}"
+        self.result.outcomes.append(outcome)
+
+    def _inject(self, target: Target) -> Trial | None:
+        """Make one run. If the commands come in another order, the fault counts for the one that it hits."""
+        kind = target.kind
+        injection = kind.at(target.number)
+        run = self._subject.run(injection)
+        hit = run.hit
+        if hit is None:
+            self.check_clean(run)
+        else:
+            for step in (target.step, *self._clean.exposed_to(kind.name)):
+                if _is_same_command(step, hit) and kind.is_target(self._clean, step):
+                    return Trial(injection, self._clean, step, run, hit, self._subject.run)
+        self._note_unstable(f"{show(target.step.command)} was missing in the run with the fault {kind.name}.")
+        return None
+
+    def _note_unstable(self, text: str) -> None:
+        if not any(each.verdict == Verdict.UNSTABLE for each in self.result.outcomes):
+            self.result.outcomes.append(Outcome(Verdict.UNSTABLE, report=text))
+
+    def _describe(self, kind: Kind, trial: Trial, judgment: Judgment) -> Outcome:
+        step = kind.blames(trial.run, trial.hit)
+        site = step.site
+        failure = trial.run.failure
+        option = self._subject.repeat_option(trial.injection)
+        rows = {
+            kind.label: show(step.command),
+            "Sent by": site and (site.caller or site.sender),
+            "Through": site and site.caller and site.sender,
+            "Then": judgment.evidence or (failure and failure.summary),
+            "Raised by": failure and failure.location,
+            "Remedy": judgment.remedy,
+            "Repeat": option,
+        }
+        place = (
+            f"{site.sender.path}:{site.sender.number}: {step.command.name}" if site else show(step.command)
+        )
+        return Outcome(
+            judgment.verdict,
+            kind.name,
+            self._identity(kind, trial.target),
+            crash_site=failure.location if failure and judgment.verdict is Verdict.CRASH else "",
+            headline=f"{place}: {judgment.verdict} after {kind.name} ({option})",
+            report="\n".join(f"{label + ':':<12}{text}" for label, text in rows.items() if text),
+        )
+
+
+def _is_same_command(planned: Step, hit: Step) -> bool:
+    """Compare steps of two runs. Keys are no help, because they may be random in any way."""
+    return planned.signature == hit.signature if hit.site else planned.signature[0] == hit.signature[0]

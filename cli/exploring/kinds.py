@@ -1,0 +1,283 @@
+"""The kinds of fault to explore. Each is a row of `KINDS`: where to inject it, and how to judge the result.
+
+A test that fails under a fault does not prove a bug: it was written for a server that works. So each kind
+names the evidence that it needs. `node/server/faults/kinds.py` injects the faults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from shoal.cli.embedded.faults import RESUBSCRIBE_MS
+from shoal.cli.errors import CliError
+from shoal.cli.exploring.commands import SCRIPTS, action_of, all_keys, patterns_of, show_words
+from shoal.cli.exploring.evidence import Trial, lost_ttls, repeated_earlier_write, was_retried
+from shoal.cli.exploring.findings import Verdict
+from shoal.cli.exploring.remedies import KEEP_UNTIL_DONE, remedy_for_retry
+from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
+
+_EXPIRES = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
+_MAY_SET_TTL = frozenset({*_EXPIRES, "SET", "SETEX", "PSETEX", "GETEX", "RESTORE"})
+_SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
+
+_SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
+_FIX_HANDLER = "The code that handles this error has a bug of its own."
+
+
+class Judgment(NamedTuple):
+    verdict: Verdict
+    remedy: str = ""
+    evidence: str = ""
+    """What went wrong, if the test's failure does not say it."""
+
+
+def _command_and_site(step: Step) -> tuple[str, ...]:
+    command = step.command
+    if step.site is None:
+        return action_of(command), show_words(patterns_of(all_keys(command)))
+    return "script" if command.name in SCRIPTS else action_of(command), step.site.identity
+
+
+@dataclass(frozen=True)
+class Kind:
+    name: str
+    label: str
+    """Precedes the command in a report."""
+    judge: Callable[[Trial], Judgment]
+    is_target: Callable[[Run, Step], bool] = lambda run, step: True
+    """Whether an exposed command of the clean run is worth a fault."""
+    blames: Callable[[Run, Step], Step] = lambda run, step: step
+    """Gives the command whose sender has to cope with a fault at this one."""
+    groups_by: Callable[[Step], tuple[str, ...]] = _command_and_site
+    max_similar: int | None = 2
+    """How many commands with the same call site and fingerprint get the fault, in one test."""
+    options: Mapping[str, object] = field(default_factory=dict)
+    is_in_all: bool = True
+    """False if the fault needs a certain deployment, and would be reported for most applications."""
+
+    def at(self, number: int) -> Injection:
+        return Injection(self.name, number, self.options)
+
+
+def _without_finding(trial: Trial) -> Judgment:
+    """Say what became of an error that has done no provable harm."""
+    if trial.cause is None:
+        return Judgment(Verdict.SURVIVED)
+    if trial.cause in (Cause.CLIENT_ERROR, Cause.RAISED_IN_HANDLER):
+        return Judgment(Verdict.PROPAGATED)
+    return Judgment(Verdict.NOT_RETRIED if trial.cause is Cause.EXIT_STATUS else Verdict.HANDLED)
+
+
+def _lost_ttl(keys: list[str]) -> Judgment:
+    return Judgment(Verdict.LOST_TTL, _SET_TTL_ATOMICALLY, f"{show_words(keys)} is left without a TTL")
+
+
+# --- a lost reply, and a connection that breaks between two commands -------------------------------
+
+
+def _judge_lost_reply(trial: Trial) -> Judgment:
+    command = trial.hit.command
+    if _failed_after_retry(trial):
+        return Judgment(Verdict.WRONG, remedy_for_retry(command))
+    if trial.cause not in (None, Cause.CRASH) and command.pops_for_good:
+        evidence = "the element has left the list, and no client has received it"
+        return Judgment(Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, evidence)
+    return _judge_broken_connection(trial)
+
+
+def _follows_a_command(run: Run, step: Step) -> bool:
+    return any(each.command.exposed_to for each in run.earlier_in_call(step))
+
+
+def _judge_close(trial: Trial) -> Judgment:
+    """Judge a break before a command. Before an EXPIRE it outlasts the retries, so the call must fail."""
+    if trial.hit.command.name in _EXPIRES:
+        if trial.cause is Cause.HANG:
+            return Judgment(Verdict.INCONCLUSIVE)
+    elif _failed_after_retry(trial) and repeated_earlier_write(trial):
+        remedy = "The retry repeated commands that had run. Send them in one transaction or script."
+        return Judgment(Verdict.WRONG, remedy)
+    elif _failed_after_retry(trial) and trial.cause is not Cause.CRASH:
+        return Judgment(Verdict.INCONCLUSIVE)  # each write ran once, so only the timing has changed
+    return _judge_broken_connection(trial)
+
+
+def _failed_after_retry(trial: Trial) -> bool:
+    return trial.cause not in (None, Cause.CLIENT_ERROR) and was_retried(trial)
+
+
+def _judge_broken_connection(trial: Trial) -> Judgment:
+    if trial.cause is Cause.CRASH:
+        return Judgment(Verdict.CRASH, _FIX_HANDLER)
+    if keys := lost_ttls(trial, trial.run):
+        return _lost_ttl(keys)
+    if trial.cause is Cause.HANG:
+        return Judgment(Verdict.NO_RECOVERY, "Nothing was sent again. Retry, or pass the error on.")
+    return _without_finding(trial)
+
+
+# --- an empty script cache -------------------------------------------------------------------------
+
+
+def _judge_noscript(trial: Trial) -> Judgment:
+    if trial.cause is None:
+        return Judgment(Verdict.SURVIVED)
+    if trial.cause is Cause.CRASH:
+        return Judgment(Verdict.CRASH, _FIX_HANDLER)
+    if _has_just_provided_script(trial.run, trial.hit):
+        return Judgment(Verdict.INCONCLUSIVE)
+    remedy = "A new primary has no scripts. On NOSCRIPT, load the script and run it again."
+    return Judgment(Verdict.NO_RECOVERY, remedy)
+
+
+def _has_just_provided_script(run: Run, step: Step) -> bool:
+    """Whether the client loads or checks its script for each call or connection, which is enough."""
+    if step.call is not None:
+        return any(each.command.name == "SCRIPT" for each in run.earlier_in_call(step))
+    scripts = set(map(action_of, (step.command, *step.command.queued)))
+    earlier = [each.command for each in run.before(step) if each.command.client == step.command.client]
+    has_checked = any(list(each.words[:2]) == ["SCRIPT", "EXISTS"] for each in earlier)
+    return has_checked or any(each.name == "EVAL" and action_of(each) in scripts for each in earlier)
+
+
+# --- a key that expires between two commands -------------------------------------------------------
+
+
+def _first_look(run: Run, step: Step) -> Step | None:
+    """Find the call's first command on this one's volatile keys, unless the call may have renewed them."""
+    keys = set(step.command.volatile)
+    earlier = [each for each in run.earlier_in_call(step) if keys.intersection(all_keys(each.command))]
+    if not earlier or not keys.issubset(earlier[0].command.volatile):
+        return None
+    parts = [part for each in earlier for part in (each.command, *each.command.queued)]
+    # SET NX has left the existing key alone.
+    if any(part.name in _MAY_SET_TTL and "NX" not in action_of(part) for part in parts):
+        return None
+    return earlier[0] if "expire" in earlier[0].command.exposed_to else None
+
+
+def _judge_expiry(trial: Trial) -> Judgment:
+    """Count only harm that an expiry just before the call does not do, since the test may need the key."""
+    failure = trial.run.failure
+    keys = lost_ttls(trial, trial.run)
+    if failure is None and not keys:
+        return Judgment(Verdict.SURVIVED)
+    first = _first_look(trial.clean, trial.target)
+    assert first is not None
+    control = trial.rerun(trial.injection._replace(number=trial.clean.exposed_to("expire").index(first) + 1))
+    remedy = "A key can expire between two commands. Use one command or script, and handle a missing key."
+    if keys and not lost_ttls(trial, control):
+        return _lost_ttl(keys)._replace(remedy=remedy)
+    if trial.cause is Cause.CRASH and (control.failure is None or control.failure.cause is not Cause.CRASH):
+        return Judgment(Verdict.CRASH, remedy)
+    if failure is not None and control.failure is None and control.hit is not None:
+        return Judgment(Verdict.WRONG, remedy)
+    return Judgment(Verdict.INCONCLUSIVE)
+
+
+# --- disconnected subscribers ----------------------------------------------------------------------
+
+
+def _subscription(run: Run, publish: Step) -> Step:
+    """Find the latest subscription. If a fixture has made it, only the PUBLISH is known."""
+    return next((each for each in reversed(run.before(publish)) if each.command.name in _SUBSCRIBES), publish)
+
+
+def _judge_dropped_subscribers(trial: Trial) -> Judgment:
+    """Excuse a subscriber that returns after the message, and a test that cannot wait for the message."""
+    if trial.cause is None:
+        return Judgment(Verdict.SURVIVED)
+    later = [step.command for step in trial.run.after(trial.hit)]
+    if any(each.name in _SUBSCRIBES and not each.is_during_delay for each in later):
+        return Judgment(Verdict.INCONCLUSIVE)
+    only_delayed = trial.injection._replace(options={**trial.injection.options, "kind": "delay"})
+    if trial.rerun(only_delayed).failure is not None:
+        return Judgment(Verdict.INCONCLUSIVE)
+    if trial.cause is Cause.CRASH:
+        return Judgment(Verdict.CRASH, _FIX_HANDLER)
+    return Judgment(Verdict.NO_RECOVERY, "After a connection error, subscribe again and keep listening.")
+
+
+# --- READONLY on an old connection -----------------------------------------------------------------
+
+
+def _package(step: Step) -> tuple[str, ...]:
+    """Group by the sender's top folder or file, because the fix belongs to its client and not to a line."""
+    return ("any write", step.site.sender.path.partition("/")[0] if step.site else "")
+
+
+def _judge_readonly(trial: Trial) -> Judgment:
+    if trial.cause is Cause.CRASH:
+        return Judgment(Verdict.CRASH, _FIX_HANDLER)
+    if _keeps_connection(trial):
+        remedy = "After a failover, old connections may lead to a replica. On READONLY, close them."
+        return Judgment(
+            Verdict.NO_RECOVERY, remedy, "the client keeps the connection that refuses all writes"
+        )
+    return _without_finding(trial)
+
+
+def _keeps_connection(trial: Trial) -> bool:
+    """Whether the refused connection stays in use. If the test closes it anyway, look for its successor."""
+    client = trial.target.command.client
+    if client in trial.clean.observation.open_clients:
+        return trial.hit.command.client in trial.run.observation.open_clients
+    calls = {step.call for step in trial.clean.steps if step.command.client == client}
+    if trial.cause is None or (len(calls) == 1 and None not in calls):  # or each call connects anew
+        return False
+    old = {step.command.client for step in (*trial.run.before(trial.hit), trial.hit)}
+    return all(step.command.client in old for step in trial.run.after(trial.hit))
+
+
+# --- a lost write ----------------------------------------------------------------------------------
+
+
+def _is_unconfirmed(run: Run, step: Step) -> bool:
+    call = run.call_of(step)
+    return not any(each.command.name in ("WAIT", "WAITAOF") for each in call[call.index(step) :])
+
+
+def _judge_lost_write(trial: Trial) -> Judgment:
+    """Count only a crash. Nearly every test asserts that its writes are there."""
+    if trial.cause is Cause.CRASH:
+        remedy = "A failover can lose recent writes. Handle the missing data, or confirm the write with WAIT."
+        return Judgment(Verdict.CRASH, remedy)
+    return Judgment(Verdict.SURVIVED if trial.cause is None else Verdict.INCONCLUSIVE)
+
+
+KINDS = (
+    Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, max_similar=None),
+    Kind("close", "Closed at", _judge_close, _follows_a_command, options={"outage_for": _EXPIRES}),
+    Kind("noscript", "NOSCRIPT", _judge_noscript),
+    Kind("expire", "Expired at", _judge_expiry, lambda run, step: _first_look(run, step) is not None),
+    Kind(
+        "drop-subscribers", "Dropped at", _judge_dropped_subscribers,
+        blames=_subscription, max_similar=1, options={"delay_ms": RESUBSCRIBE_MS},
+    ),
+    Kind(
+        "readonly", "READONLY", _judge_readonly, lambda run, step: step.command.name != "EXEC",
+        groups_by=_package, max_similar=1, is_in_all=False,
+    ),
+    Kind("lost-write", "Lost write", _judge_lost_write, _is_unconfirmed, max_similar=1, is_in_all=False),
+)  # fmt: skip
+
+
+def parse_kinds(text: str | None) -> list[Kind]:
+    """Read a list of names with commas. By default, only replies are lost. Raises CliError."""
+    names = [LOST_REPLY] if text is None else [name.strip() for name in text.split(",")]
+    choices = ["all", *(kind.name for kind in KINDS)]
+    for name in names:
+        if name not in choices:
+            raise CliError(f"the faults to explore are {', '.join(choices)}, not {name!r}")
+    return [kind for kind in KINDS if kind.name in names or (kind.is_in_all and "all" in names)]
+
+
+def parse_injection(text: str) -> Injection | None:
+    """Read NUMBER or KIND:NUMBER, as a report prints it."""
+    name, _, number = text.rpartition(":")
+    for kind in KINDS:
+        if kind.name == (name or LOST_REPLY) and number.isdecimal() and int(number):
+            return kind.at(int(number))
+    return None

@@ -1,0 +1,46 @@
+"""Has the nodes of this program record one run, and inject its fault."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from shoal.cli.embedded.errors import Error
+from shoal.cli.embedded.faults import everywhere
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.rules import Rule
+from shoal.cli.exploring.runs import Injection, Observation
+from shoal.cli.exploring.saved_keys import read_ttls
+
+
+@contextmanager
+def observing(injection: Injection | None) -> Iterator[Observation]:
+    """Give an observation that is complete when the block ends."""
+    observation = Observation()
+    with ExitStack() as files:
+        record = files.enter_context(closing(Rule(None, "record")))
+        faults = [] if injection is None else [files.enter_context(closing(_rule_for(injection)))]
+        try:
+            with everywhere(record, *faults):
+                yield observation
+        finally:
+            paths = ["", *(fault.path for fault in faults)]
+            observation.commands = [each for each in record.read() if each.fault in paths]
+            if observation.commands:
+                observation.has_ttl = read_ttls()
+                observation.open_clients = _open_clients()
+
+
+def _rule_for(injection: Injection) -> Rule:
+    rule = Rule(None, injection.kind, exposed_to=injection.kind, skip=injection.number - 1, count=1)
+    rule.message.update(injection.options)
+    return rule
+
+
+def _open_clients() -> list[str]:
+    clients = []
+    for process in list(NodeProcess.instances):
+        with suppress(Error):
+            clients += re.findall(r"^id=\d+ addr=\S+", process.call("CLIENT", "LIST").text, re.MULTILINE)
+    return clients

@@ -1,0 +1,164 @@
+"""The description of one run of a test: its fault, its commands, and how it ended."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from functools import cached_property
+from typing import NamedTuple
+
+from shoal.cli.embedded.rules import Received
+from shoal.cli.exploring.commands import action_of, fingerprint
+
+LOST_REPLY = "lost-reply"
+HANG_TIMEOUT_SECONDS = 10.0
+_HANG_FACTOR = 10
+
+
+def hang_timeout(clean_seconds: float) -> float:
+    """Return after how many seconds a rerun counts as hung, given the duration of a clean run."""
+    return HANG_TIMEOUT_SECONDS + _HANG_FACTOR * clean_seconds
+
+
+class Injection(NamedTuple):
+    """One fault at one command."""
+
+    kind: str
+    number: int
+    """Which of the commands that are exposed to this kind it hits, counted from 1."""
+    options: Mapping[str, object]
+    """Further fields of the nodes' rule."""
+
+    def __str__(self) -> str:
+        return str(self.number) if self.kind == LOST_REPLY else f"{self.kind}:{self.number}"
+
+
+class SourceLine(NamedTuple):
+    path: str
+    number: int
+    function: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.path}:{self.number}: {self.text}"
+
+    @property
+    def identity(self) -> str:
+        """A name for the line that stays the same when it moves."""
+        return f"{self.path} {self.function}: {self.text}"
+
+
+class CallSite(NamedTuple):
+    """The code that has sent a command."""
+
+    sender: SourceLine
+    """The line that called the client."""
+    caller: SourceLine | None
+    """If that line is in an installed library, the project's line that called the library."""
+    identity: str
+    """Findings with the same identity are reported once."""
+    is_test: bool
+    """Whether the test function itself, or its helper in conftest.py, called the client."""
+    is_in_test_file: bool
+
+
+@dataclass(frozen=True, eq=False)
+class Step:
+    """A command that a node has received, with its origin if that is known."""
+
+    command: Received
+    site: CallSite | None = None
+    call: int | None = None
+    """Equal for all commands that one call from the test into the application has sent."""
+
+    @cached_property
+    def signature(self) -> tuple[object, ...]:
+        """Recognizes the step in another run."""
+        return (action_of(self.command), self.site.sender) if self.site else fingerprint(self.command)
+
+
+class Cause(Enum):
+    """What has ended a run."""
+
+    CHECK = auto()
+    """An assertion, or an exception that the application raises on purpose."""
+    CLIENT_ERROR = auto()
+    """The client's error for the fault, or an exception that names it as its cause."""
+    RAISED_IN_HANDLER = auto()
+    """An exception that was raised on purpose while the client's error was being handled."""
+    CRASH = auto()
+    """A programming error in the application, such as a TypeError."""
+    HANG = auto()
+    EXIT_STATUS = auto()
+    """A command has failed, for any of the other causes."""
+
+
+class Failure(NamedTuple):
+    cause: Cause
+    summary: str
+    location: str = ""
+    """For a crash, the line that has raised."""
+
+
+@dataclass
+class Observation:
+    """What the nodes have seen of a run."""
+
+    commands: list[Received] = field(default_factory=list)
+    """Without those that met a fault of the test's own."""
+    has_ttl: dict[str, bool] = field(default_factory=dict)
+    """For each key that exists at the end."""
+    open_clients: list[str] = field(default_factory=list)
+    """The connections that are open at the end."""
+
+
+@dataclass
+class Run:
+    steps: Sequence[Step] = ()
+    observation: Observation = field(default_factory=Observation)
+    failure: Failure | None = None
+
+    @property
+    def hit(self) -> Step | None:
+        """The command at which the fault was injected."""
+        return next((step for step in self.steps if step.command.fault), None)
+
+    def exposed_to(self, kind: str) -> list[Step]:
+        return [step for step in self.steps if kind in step.command.exposed_to]
+
+    def before(self, step: Step) -> Sequence[Step]:
+        return self.steps[: self._positions[step]]
+
+    def after(self, step: Step) -> Sequence[Step]:
+        return self.steps[self._positions[step] + 1 :]
+
+    def call_of(self, step: Step) -> list[Step]:
+        """Return the commands of the same application call. All of unknown origin count as one call."""
+        return self._calls[step.call]
+
+    def earlier_in_call(self, step: Step) -> list[Step]:
+        """Return the commands that lead up to one. If its origin is unknown, that is only the last one."""
+        if step.call is None:
+            earlier = (self.steps[number] for number in reversed(range(self._positions[step])))
+            for each in earlier:
+                if (
+                    each.command.client == step.command.client
+                    and each.command.exposed_to
+                    and not each.command.is_queued
+                ):
+                    return [each]
+            return []
+        call = self.call_of(step)
+        return [each for each in call[: call.index(step)] if not each.command.is_queued]
+
+    @cached_property
+    def _positions(self) -> dict[Step, int]:
+        return {step: number for number, step in enumerate(self.steps)}
+
+    @cached_property
+    def _calls(self) -> dict[int | None, list[Step]]:
+        calls: dict[int | None, list[Step]] = {}
+        for step in self.steps:
+            calls.setdefault(step.call, []).append(step)
+        return calls

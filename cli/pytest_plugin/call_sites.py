@@ -1,0 +1,228 @@
+"""Finds the source line that has sent each command.
+
+Like a tracing library, this wraps one public method of the client's connections, `send_packed_command`. The
+wrapper only notes the stack. It appends to a file, so that forked workers are traced too.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import linecache
+import os
+import sys
+import tempfile
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache, wraps
+from importlib import import_module
+from pathlib import Path
+from types import FrameType
+from typing import Any
+from zlib import crc32
+
+import hiredis
+import pytest
+
+from shoal.cli.embedded.rules import Received
+from shoal.cli.exploring.runs import CallSite, SourceLine, Step
+
+_CLIENTS = ("redis", "valkey")
+_SEND = "send_packed_command"
+_PLUMBING = frozenset({"shoal", "anyio", "trio", "gevent", "hypothesis", "pluggy", "_pytest", "wrapt"})
+_STANDARD_LIBRARY = os.path.dirname(os.__file__)
+_UNITTEST_HOOKS = ("setUp", "tearDown", "asyncSetUp", "asyncTearDown")
+
+
+class Frames:
+    """Tells the frames of one test from those of the application, and from all others."""
+
+    def __init__(self, root: Path, item: pytest.Item) -> None:
+        self._root = f"{root}{os.sep}"
+        self._test_file = str(item.path)
+        self._test_names = {getattr(item, "originalname", item.name), *_UNITTEST_HOOKS}
+
+    def is_test(self, frame: FrameType) -> bool:
+        """Whether the frame belongs to the test function, or to a function that is nested in it."""
+        return not self._test_names.isdisjoint(frame.f_code.co_qualname.split("."))
+
+    def is_in_test_file(self, frame: FrameType) -> bool:
+        return frame.f_code.co_filename == self._test_file or self._is_test_or_helper(frame)
+
+    def _is_test_or_helper(self, frame: FrameType) -> bool:
+        return self.is_test(frame) or os.path.basename(frame.f_code.co_filename) == "conftest.py"
+
+    def line(self, frame: FrameType, number: int) -> SourceLine:
+        """Describe a line, with a path that is the same on every machine."""
+        name = frame.f_code.co_filename
+        if _is_installed(frame):
+            path = name.rpartition("-packages/")[2]
+        elif name.startswith(self._root):
+            path = name.removeprefix(self._root)
+        else:
+            package = str(frame.f_globals.get("__package__") or "")
+            path = os.path.join(*package.split("."), os.path.basename(name))
+        # Only Python 3.11 has frames for comprehensions.
+        function = frame.f_code.co_qualname.partition(".<locals>.<")[0]
+        return SourceLine(path, number, function, linecache.getline(name, number).strip())
+
+    def call_site(self, stack: Sequence[FrameType]) -> CallSite | None:
+        """Describe a stack whose innermost frame comes first."""
+        frames = list(filter(is_user_code, stack))
+        if not frames:
+            return None
+        innermost = frames[0]
+        sender = self.line(innermost, innermost.f_lineno)
+        site = CallSite(
+            sender, None, sender.identity, self._is_test_or_helper(innermost), self.is_in_test_file(innermost)
+        )
+        project = next((frame for frame in frames if not _is_installed(frame)), innermost)
+        if project is innermost:
+            return site
+        caller = self.line(project, project.f_lineno)
+        if self.is_in_test_file(project):
+            return site._replace(caller=caller)
+        # Accepting one use of a library must not hide the application's next one.
+        return site._replace(caller=caller, identity=f"{caller.identity} > {sender.identity}")
+
+
+def is_user_code(frame: FrameType) -> bool:
+    """Whether a frame belongs to a test, to the application, or to a library that they use."""
+    return not _is_plumbing(frame) and _package_of(frame) not in _CLIENTS
+
+
+def _is_plumbing(frame: FrameType) -> bool:
+    package = _package_of(frame)
+    if package in _PLUMBING or package.startswith("pytest_"):
+        return True
+    return frame.f_code.co_filename.startswith(("<", _STANDARD_LIBRARY)) and not _is_installed(frame)
+
+
+def _is_installed(frame: FrameType) -> bool:
+    return "-packages/" in frame.f_code.co_filename
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+class Tracer:
+    """Notes where commands are sent, and matches that with what the nodes have received."""
+
+    def __init__(self, root: Path, *, numbers_calls: bool) -> None:
+        """Numbering the calls keeps their local variables alive while tracing, so it is only for reruns."""
+        self._root = root
+        self._numbers_calls = numbers_calls
+        with tempfile.NamedTemporaryFile() as temporary:  # which cannot be opened for appending itself
+            self._log = open(temporary.name, "a+b", buffering=0)  # noqa: SIM115
+        self._frames: Frames | None = None
+        self._calls: dict[FrameType, int] = {}
+
+    def close(self) -> None:
+        self._log.close()
+
+    @contextmanager
+    def tracing(self, item: pytest.Item) -> Iterator[None]:
+        with pytest.MonkeyPatch.context() as patch:
+            for connection_class in _connection_classes():
+                patch.setattr(connection_class, _SEND, self._traced(getattr(connection_class, _SEND)))
+            self._frames = Frames(self._root, item)
+            try:
+                yield
+            finally:
+                self._frames = None
+                self._calls.clear()
+
+    def locate(self, commands: Iterable[Received]) -> list[Step]:
+        """Give each command its origin, if it was traced since the last call."""
+        origins = self._take_origins()
+        latest: dict[str, Step] = {}
+        steps = []
+        for command in commands:
+            matching = origins[_checksum(word.encode("utf-8", "surrogateescape") for word in command.words)]
+            previous = latest.get(command.client)
+            if command.is_in_script:
+                step = Step(command)
+            elif command.queued and previous is not None:  # all EXECs look alike
+                step = Step(command, previous.site, previous.call)
+            else:
+                step = Step(command, *matching.popleft()) if matching else Step(command)
+            latest[command.client] = step
+            steps.append(step)
+        return steps
+
+    def _take_origins(self) -> defaultdict[int, deque[tuple[CallSite, int]]]:
+        self._log.seek(0)
+        lines = self._log.read().split(b"\n")[:-1]
+        self._log.truncate(0)
+        origins: defaultdict[int, deque[tuple[CallSite, int]]] = defaultdict(deque)
+        for line in lines:
+            checksums, call, (sender, caller, *rest) = json.loads(line)
+            site = CallSite(SourceLine(*sender), caller and SourceLine(*caller), *rest)
+            for checksum in checksums:
+                origins[checksum].append((site, call))
+        return origins
+
+    def _traced(self, send: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(send)
+        def traced(connection: object, command: object, *args: object, **kwargs: object) -> Any:
+            self._note(command)
+            return send(connection, command, *args, **kwargs)
+
+        @wraps(send)
+        async def traced_async(connection: object, command: object, *args: object, **kwargs: object) -> Any:
+            self._note(command)
+            return await send(connection, command, *args, **kwargs)
+
+        return traced_async if inspect.iscoroutinefunction(send) else traced
+
+    def _note(self, packed: object) -> None:
+        frames = self._frames
+        if frames is None or not isinstance(packed, list | tuple):
+            return
+        stack = _stack_up_to_test(frames)
+        site = frames.call_site(stack)
+        if site is None:
+            return
+        call = 0
+        if self._numbers_calls:
+            outermost = next((frame for frame in reversed(stack) if not frames.is_test(frame)), stack[0])
+            call = self._calls.setdefault(outermost, len(self._calls))
+        with suppress(OSError, ValueError, TypeError, hiredis.ProtocolError):  # it must not fail a command
+            self._log.write(json.dumps([_checksums(packed), call, site]).encode() + b"\n")
+
+
+def _stack_up_to_test(frames: Frames) -> list[FrameType]:
+    """List the callers from the client outwards, as far as the test or the start of the thread or task."""
+    stack = []
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and _package_of(frame) not in ("_pytest", "pluggy"):
+        if not _is_plumbing(frame):
+            stack.append(frame)
+            if frames.is_test(frame):
+                break
+        frame = frame.f_back
+    return stack
+
+
+@cache
+def _connection_classes() -> list[type]:
+    classes = []
+    for client in _CLIENTS:
+        for module in (f"{client}.connection", f"{client}.asyncio.connection"):
+            with suppress(ImportError, AttributeError):
+                bases = import_module(module).Connection.__mro__
+                classes += [base for base in bases if _SEND in vars(base)][:1]
+    return classes
+
+
+def _checksums(packed: Iterable[bytes]) -> list[int]:
+    reader = hiredis.Reader()
+    reader.feed(b"".join(packed))
+    return [_checksum(words) for words in iter(reader.gets, False)]
+
+
+def _checksum(words: Iterable[bytes]) -> int:
+    """Identify a command. A node records its name in upper case."""
+    return crc32(b" ".join(words).upper())

@@ -1,0 +1,81 @@
+"""Classifies the exception that has ended a rerun: an assertion, the client's error, a crash or a hang."""
+
+from __future__ import annotations
+
+import dis
+from types import TracebackType
+
+import pytest
+
+from shoal.cli.exploring.runs import Cause, Failure
+from shoal.cli.pytest_plugin.call_sites import Frames, is_user_code
+
+_MAX_SUMMARY_LENGTH = 200
+_CLIENT_ERRORS = ("ConnectionError", "ReadOnlyError", "NoScriptError")
+"""How the names of the clients' exceptions for the injected faults end."""
+_ALWAYS_BUGS = (AttributeError, NameError, TypeError)
+
+
+class Hang(pytest.fail.Exception):  # type: ignore[name-defined,misc]
+    """Interrupts a rerun that does not end. An application's `except Exception` does not catch it."""
+
+
+def classify(error: BaseException, frames: Frames) -> Failure:
+    if isinstance(error, BaseExceptionGroup):
+        failures = [classify(each, frames) for each in error.exceptions]
+        return next((each for each in failures if each.cause is not Cause.CLIENT_ERROR), failures[0])
+    summary = _summary(error)
+    if isinstance(error, Hang):
+        return Failure(Cause.HANG, summary)
+    if isinstance(error, AssertionError | pytest.fail.Exception):
+        return Failure(Cause.CHECK, summary)
+    if _stems_from_client(error, follows_context=False):
+        return Failure(Cause.CLIENT_ERROR, summary)
+    if location := _crash_location(error, frames):
+        return Failure(Cause.CRASH, summary, location)
+    if _stems_from_client(error, follows_context=True):
+        return Failure(Cause.RAISED_IN_HANDLER, summary)
+    return Failure(Cause.CHECK, summary)
+
+
+def _stems_from_client(error: BaseException, *, follows_context: bool) -> bool:
+    seen = set()
+    link: BaseException | None = error
+    while link is not None and id(link) not in seen:
+        if any(base.__name__.endswith(_CLIENT_ERRORS) for base in type(link).__mro__):
+            return True
+        seen.add(id(link))
+        link = link.__cause__ or (link.__context__ if follows_context else None)
+    return False
+
+
+def _crash_location(error: BaseException, frames: Frames) -> str:
+    """Return the application's line if it has caused a built-in exception that no `raise` has asked for.
+
+    In the test function, such an error only means that a result is not the expected one.
+    """
+    entries: list[TracebackType] = []
+    entry = error.__traceback__
+    while entry is not None:
+        entries.append(entry)
+        entry = entry.tb_next
+    culprit = next((each for each in reversed(entries) if is_user_code(each.tb_frame)), None)
+    if type(error).__module__ != "builtins" or culprit is None or frames.is_test(culprit.tb_frame):
+        return ""
+    if _is_raise(culprit) or (_is_raise(entries[-1]) and not isinstance(error, _ALWAYS_BUGS)):
+        return ""
+    return str(frames.line(culprit.tb_frame, culprit.tb_lineno))
+
+
+def _is_raise(entry: TracebackType) -> bool:
+    code = entry.tb_frame.f_code.co_code
+    return 0 <= entry.tb_lasti < len(code) and dis.opname[code[entry.tb_lasti]] == "RAISE_VARARGS"
+
+
+def _summary(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except Exception:
+        text = ""
+    line = text.strip().partition("\n")[0][:_MAX_SUMMARY_LENGTH].encode(errors="backslashreplace").decode()
+    return line if line.startswith("assert ") else f"{type(error).__name__}: {line}".removesuffix(": ")

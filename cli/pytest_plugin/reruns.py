@@ -1,0 +1,213 @@
+"""Runs one test several times, each time with new fixtures and the same keys.
+
+pytest's own protocol sets the test up and calls it, so that other plugins work as usual. The reruns come
+between that call and its report. They begin with a teardown and end after a call, so pytest's teardown
+finds the state that it expects. The fixtures of wider scopes stay throughout.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import shlex
+import signal
+import sys
+import threading
+import warnings
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any, Literal
+
+import pytest
+
+from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.exploring.observation import observing
+from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step, hang_timeout
+from shoal.cli.exploring.saved_keys import SavedKeys
+from shoal.cli.pytest_plugin.call_sites import Frames, Tracer
+from shoal.cli.pytest_plugin.failures import Hang, classify
+from shoal.cli.pytest_plugin.rerun_threads import RerunThreads, blocked_clients
+
+_HANG_SIGNAL = "SIGURG"
+"""Applications and pytest-timeout use SIGALRM. This one is ignored by default, so it may come late."""
+
+
+class RepeatableTest:
+    """One test, as the `Subject` of an exploration."""
+
+    def __init__(self, item: pytest.Function, tracer: Tracer, threads: RerunThreads) -> None:
+        self.item = item
+        self.name = item.nodeid
+        self.first = Run()
+        """The run that pytest makes."""
+        self.is_rerunning = False
+        self._current = self.first
+        self._first_seconds = 0.0
+        self._first_teardown: pytest.TestReport | None = None
+        self._is_set_up = True
+        self._has_failed_run = False
+        self._tracer = tracer
+        self._threads = threads
+        self._frames = Frames(item.config.rootpath, item)
+        self._function = item.obj
+        self._instance = item.instance
+        self._attributes = dict(getattr(item.instance, "__dict__", {}))
+        self._keys: SavedKeys | None = None
+        self._has_keys = False
+        self._blocked_at_start: set[tuple[NodeProcess, str]] = set()
+
+    def repeat_option(self, injection: Injection) -> str:
+        return f"--shoal-repeat={shlex.quote(f'{self.name}@{injection}')}"
+
+    def limit_option(self, limit: int) -> str:
+        return f"pytest.mark.shoal_explore(max_replies={limit})"
+
+    # --- called from pytest's hooks, in every run --------------------------------------------------
+
+    def prepare_keys(self) -> None:
+        """Save the keys in the first run, and restore them once in each later one."""
+        if self._keys is None:
+            self._keys = SavedKeys()
+            self._blocked_at_start = blocked_clients()
+        elif not self._has_keys:
+            self._keys.restore()
+        self._has_keys = True
+
+    @contextmanager
+    def calling(self, injection: Injection | None) -> Iterator[None]:
+        """Record the commands of the test's call, and inject a fault. Only reruns are traced."""
+        self.prepare_keys()
+        run = self._current
+        try:
+            with observing(injection) as run.observation, ExitStack() as stack:
+                if self.is_rerunning:
+                    stack.enter_context(self._tracer.tracing(self.item))
+                yield
+        finally:
+            commands = [each for each in run.observation.commands if not each.is_in_script]
+            run.steps = self._tracer.locate(commands) if self.is_rerunning else list(map(Step, commands))
+
+    def note_report(self, report: pytest.TestReport, call: pytest.CallInfo[Any]) -> None:
+        """Note the duration and the failure of a phase, or of a subtest."""
+        if self._current is self.first:
+            self._first_seconds += report.duration
+        if report.failed and self._current.failure is None:
+            error = call.excinfo.value if call.excinfo else AssertionError(report.longreprtext)
+            self._current.failure = classify(error, self._frames)
+
+    def teardown_report(self, last: pytest.TestReport) -> pytest.TestReport:
+        """Choose a teardown's report: the first, unless only the last has failed, as in a wider fixture."""
+        first = self._first_teardown
+        self._first_teardown = None
+        return last if first is None or (first.passed and last.failed) else first
+
+    # --- reruns ------------------------------------------------------------------------------------
+
+    @contextmanager
+    def rerunning(self) -> Iterator[None]:
+        """End the first run, and keep the warnings and the garbage of the reruns from other tests."""
+        self.is_rerunning = True
+        try:
+            self._first_teardown = self._tear_down()
+            with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(record=True):
+                options = self.item.config.option
+                patch.setattr(options, "tbstyle", "native", raising=False)  # the others parse source
+                patch.setattr(sys, "unraisablehook", lambda unraisable: None)
+                yield
+        finally:
+            self.is_rerunning = False
+
+    def run(self, injection: Injection | None, *, stays_set_up: bool = False) -> Run:
+        terminal = self.item.config.pluginmanager.get_plugin("terminalreporter")
+        if terminal is not None and injection is not None:
+            terminal.write("+", flush=True)
+        thread_failures: list[Failure] = []
+        with (
+            _time_limit(hang_timeout(self._first_seconds)),
+            self._threads.tracking(lambda error: thread_failures.append(classify(error, self._frames))),
+        ):
+            if self._is_set_up:
+                self._tear_down()
+            run = self._current = Run()
+            if self._set_up().passed:
+                with self.calling(injection):
+                    self._phase("call")
+            if not stays_set_up:
+                self._tear_down()
+            if run.failure is not None:
+                self._has_failed_run = True
+                # A test that misses the result of a thread has failed for that thread's reason.
+                run.failure = next(
+                    (each for each in thread_failures if each.cause is not Cause.CHECK), run.failure
+                )
+                self._threads.abandon(spared=self._blocked_at_start)
+        return run
+
+    def finish(self) -> Run:
+        """End with a clean run that is still set up, so that later tests find what they usually do."""
+        self._collect_garbage()
+        if not self._is_set_up:
+            self.run(None, stays_set_up=True)
+            self._collect_garbage()
+        return self._current
+
+    def _collect_garbage(self) -> None:
+        """Close what failed runs have left open. pytest keeps the last exception for the debugger."""
+        if self._has_failed_run:
+            self._has_failed_run = False
+            for name in ("last_type", "last_value", "last_traceback", "last_exc"):
+                vars(sys).pop(name, None)
+            gc.collect()
+
+    def _set_up(self) -> pytest.TestReport:
+        item = self.item
+        item._initrequest()  # forgets the values of its fixtures
+        item.obj = self._function  # async plugins wrap it in each run
+        if item.cls and getattr(self._function, "is_hypothesis_test", False):
+            vars(self._instance).clear()  # Hypothesis refuses a second instance
+            vars(self._instance).update(self._attributes)
+            vars(item)["_instance"] = self._instance
+        elif item.cls:
+            item.obj = None  # asks for a new instance
+            vars(item).pop("_instance", None)
+        self._has_keys = False
+        self._is_set_up = True
+        return self._phase("setup")
+
+    def _tear_down(self) -> pytest.TestReport:
+        self._is_set_up = False
+        return self._phase("teardown", nextitem=self.item.parent)
+
+    def _phase(self, when: Literal["setup", "call", "teardown"], **arguments: object) -> pytest.TestReport:
+        """Run one phase without logging it, and without opening the debugger."""
+        item = self.item
+        hook = getattr(item.ihook, f"pytest_runtest_{when}")
+        stops = (pytest.exit.Exception, KeyboardInterrupt)
+        call = pytest.CallInfo.from_call(lambda: hook(item=item, **arguments), when, stops)
+        report: pytest.TestReport = item.ihook.pytest_runtest_makereport(item=item, call=call)
+        return report
+
+
+@contextmanager
+def _time_limit(seconds: float) -> Iterator[None]:
+    """Interrupt a test that waits for ever, as for a job that is lost. Only the main thread gets signals."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    has_ended = threading.Event()
+    number = signal.Signals[_HANG_SIGNAL]
+
+    def interrupt(*_: object) -> None:
+        raise Hang(f"the test did not end within {seconds:.0f} seconds")
+
+    def watch() -> None:
+        while not has_ended.wait(seconds):  # its teardown may hang too
+            os.kill(os.getpid(), number)
+
+    previous = signal.signal(number, interrupt)
+    threading.Thread(target=watch, name="shoal-explore", daemon=True).start()
+    try:
+        yield
+    finally:
+        signal.signal(number, previous or signal.SIG_DFL)
+        has_ended.set()
