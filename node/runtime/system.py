@@ -56,9 +56,11 @@ class System:
 
         def run() -> None:
             try:
-                future.set_result(function())
+                function()
             except BaseException as error:
                 future.set_exception(error)
+            else:
+                future.set_result(None)
 
         try:
             trio.lowlevel.start_thread_soon(run, lambda outcome: None)
