@@ -14,6 +14,8 @@ from shoal.cli.network.addresses import Address
 from shoal.support.processes import ProcessIdentity
 
 _CANNOT_SAVE = "Errors trying to shut down the server"
+_STARTS = " is starting "
+_LOG_LINES = 10_000
 _FULL_BYTES = 1 << 20
 
 
@@ -46,10 +48,18 @@ def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[in
         port: cluster.process_of(port)
         for port, home in homes.items()
         if cluster.process_of(port) in hanging and home.exists()
-        if any(_CANNOT_SAVE in line for line in log_tail(home))
-        or shutil.disk_usage(home).free < _FULL_BYTES
-        or was_renamed(directory)
+        if has_refused_to_exit(home) or shutil.disk_usage(home).free < _FULL_BYTES or was_renamed(directory)
     }
+
+
+def has_refused_to_exit(home: Path) -> bool:
+    """Whether the node has logged a refusal since its start. Its retries may have added many lines since."""
+    for line in reversed(log_tail(home, _LOG_LINES)):
+        if _CANNOT_SAVE in line:
+            return True
+        if _STARTS in line:
+            break
+    return False
 
 
 def explain_unsaved(directory: Path, unsaved: dict[int, ProcessIdentity]) -> CliError:
