@@ -25,7 +25,7 @@ def why_only_in_memory(context: ServerContext, aof: AofState, replication: Repli
     if replication.primary_link is None:
         has_other_copy = _has_current_replica(context, replication)
     else:
-        has_other_copy = replication.primary_link.is_connected or _has_current_primary(context, replication)
+        has_other_copy = _has_current_primary(context, replication)
     return "" if has_other_copy else fault
 
 
@@ -58,8 +58,14 @@ def _has_current_replica(context: ServerContext, replication: Replication) -> bo
 
 
 def _has_current_primary(context: ServerContext, replication: Replication) -> bool:
-    """Whether the cluster bus shows that our primary runs, and has all that we have."""
+    """Whether our primary runs, and has all that we have. The link to a dead machine may stay up for long."""
+    link = replication.primary_link
+    assert link is not None
     primary = context.cluster.view.myself.primary if context.cluster is not None else None
-    if primary is None or not primary.is_working:
+    if primary is not None:
+        is_current = link.is_connected or primary.replication_offset >= replication.history.offset
+        return primary.is_working and is_current
+    if not link.is_connected or link.last_seen_ms is None:
         return False
-    return primary.replication_offset >= replication.history.offset
+    silent_seconds = (context.keyspace.steady_ms - link.last_seen_ms) / 1000
+    return silent_seconds <= 2 * context.config.repl_ping_replica_period

@@ -68,6 +68,19 @@ def test_with_everysec_a_full_disk_refuses_writes_and_loses_none(tmp_path: Path)
         assert node.ask("GET", "count") == str(acknowledged + 1)
 
 
+def test_a_replica_with_a_full_disk_exits_while_its_primary_runs(tmp_path: Path) -> None:
+    with (
+        running_node(tmp_path / "primary", "--repl-diskless-sync-delay", "0") as primary,
+        running_node(tmp_path / "replica", *APPEND_ONLY, "--save", "") as replica,
+    ):
+        limit_files(replica, FILE_BYTES // 2)
+        replica.ask("REPLICAOF", "127.0.0.1", primary.port)
+        wait_until(lambda: "AOF rewrite finished" in replica.log, "it has synced")
+        fill(primary)
+        wait_until(lambda: replica.info("persistence")["aof_last_write_status"] == "err", "its AOF fails")
+        assert replica.stop() == 0
+
+
 def test_with_always_a_full_disk_ends_the_node_before_it_replies(tmp_path: Path) -> None:
     with running_node(tmp_path, *APPEND_ONLY, "--appendfsync", "always") as node:
         fill(node)

@@ -66,6 +66,16 @@ def test_a_node_exits_if_another_has_its_writes(fault, broken, is_alone):
     assert exits(cluster, nodes[broken]) != is_alone
 
 
+def test_a_replica_does_not_trust_its_link_to_a_silent_primary():
+    cluster, primary, replica = start(1)
+    fill_disk(replica)
+    cluster.ask_all(primary, [("INCR", KEY), ("WAIT", 1, 0)])
+    primary.pause()
+    cluster.run(3000)
+    assert replica.server.replication.primary_link.is_connected
+    assert not exits(cluster, replica)
+
+
 def test_a_replica_without_a_link_exits_if_its_primary_runs():
     cluster, primary, replica = start(1)
     fill_disk(replica)
