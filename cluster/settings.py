@@ -77,6 +77,7 @@ class ClusterSettings:
     blacklist_ttl_s: int = 60
     ping_interval_ms: int = 0
     repl_ping_replica_period_s: int = 10
+    listens_on_ipv4: bool = True
     announce_ip: str = ""
     announce_hostname: str = ""
     announce_human_name: str = ""

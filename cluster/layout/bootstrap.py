@@ -110,7 +110,7 @@ def advance(context: LayoutContext) -> set[Seed]:
         # Polling the proposer is enough to remain one of its candidates.
         return {min(address for address, peer in peers.items() if peer is proposer)}
     planned = {node.address for plan in _open_plans(candidates) for node in plan.nodes if node.ip}
-    return expected | peers.keys() | planned
+    return expected | peers.keys() | planned | discovery.ipv4_aliases(context)
 
 
 def _propose_or_commit(context: LayoutContext, candidates: Candidates, layout: Layout) -> None:

@@ -40,6 +40,8 @@ class DiscoveryState:
 
     resolved: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """The IP addresses from the latest lookup of each seed's name."""
+    ipv4_aliases: dict[Seed, frozenset[Seed]] = field(default_factory=dict)
+    """On an IPv6-only node: each dual-stack seed's IPv4 addresses. One counts only while it replies."""
     own_names: dict[str, str] = field(default_factory=dict)
     """The names that resolve to a loopback address only on this machine, with their address elsewhere."""
     recent_addresses: dict[Seed, int] = field(default_factory=dict)

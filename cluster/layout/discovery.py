@@ -116,10 +116,16 @@ def learn_own_names(context: LayoutContext, hello: Hello) -> None:
 def on_resolved(context: LayoutContext, event: HostnameResolved) -> None:
     """Store the result of a seed's DNS lookup.
 
-    A name may have an IPv4 and an IPv6 address for a node that listens on only one. Like links, prefer IPv4.
+    A dual-stack name has an IPv4 and an IPv6 address for each node, which may listen on only one. Like links,
+    we expect the nodes at the IPv4 addresses, unless we listen only on IPv6. Then those are probably aliases
+    at which nothing listens. They are still polled, so that a cluster behind them prevents a bootstrap.
+    If they outnumber the IPv6 addresses, they cannot all be aliases.
     """
-    usable = tuple(ip for ip in event.addresses if bus_address(ip))
-    ips = tuple(ip for ip in usable if ":" not in ip) or usable
+    usable = [ip for ip in event.addresses if bus_address(ip)]
+    ipv4 = tuple(ip for ip in usable if ":" not in ip)
+    ipv6 = tuple(ip for ip in usable if ":" in ip)
+    are_aliases = not context.settings.listens_on_ipv4 and len(set(ipv4)) <= len(set(ipv6))
+    ips = ipv6 if are_aliases or not ipv4 else ipv4
     state = context.discovery
     for seed in context.settings.seeds:
         if seed.host != event.hostname:
@@ -127,6 +133,7 @@ def on_resolved(context: LayoutContext, event: HostnameResolved) -> None:
         if ips != state.resolved.get(seed.host):
             state.own_names.pop(seed.host, None)
         state.resolved[seed.host] = ips
+        state.ipv4_aliases[seed] = frozenset(Seed(ip, seed.bus_port) for ip in ipv4 if are_aliases)
         for ip in ips:
             remember_address(context, Seed(state.own_names.get(seed.host, ip), seed.bus_port))
 
@@ -153,6 +160,12 @@ def addresses(context: LayoutContext) -> frozenset[Seed]:
         for ip in state.resolved.get(name, ())
     )
     return resolved.union(_unexpired_addresses(context))
+
+
+def ipv4_aliases(context: LayoutContext) -> set[Seed]:
+    """Return the addresses to poll although no node is expected there. See `on_resolved`."""
+    aliases = context.discovery.ipv4_aliases
+    return {address for seed in context.settings.seeds for address in aliases.get(seed, ())}
 
 
 def unresolved(context: LayoutContext) -> list[str]:

@@ -92,7 +92,7 @@ def _unidentified_addresses(context: LayoutContext) -> set[Seed]:
     me = context.myself
     identified = {Seed(node.ip, node.bus_port) for node in health.working_nodes(context.view)}
     identified.discard(Seed(me.ip, me.bus_port))  # a peer may have had this address since our restart
-    return set(discovery.addresses(context) - identified)
+    return (discovery.ipv4_aliases(context) | discovery.addresses(context)) - identified
 
 
 def reset(context: LayoutContext, *, hard: bool) -> None:

@@ -55,6 +55,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
         setattr(settings, field, config.value(directive))
     settings.has_aof = config.appendonly
     settings.has_secret = bool(config.cluster_secret)
+    settings.listens_on_ipv4 = not config.bind or any(":" not in address for address in config.bind)
     settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
     settings.replicas_vote |= settings.keeps_layout  # or a layout of one or two shards could not fail over
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority

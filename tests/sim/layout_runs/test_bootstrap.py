@@ -127,6 +127,36 @@ def test_a_plan_has_the_new_address_of_a_proposer_that_has_moved():
     assert {node.ip for node in fleet.nodes[0].view.promises.plans[0].nodes} == set(fleet.hosts())
 
 
+# Dual-stack names
+
+
+def add_ipv6_nodes(fleet: Fleet, ipv4_addresses: list[str]) -> list[Node]:
+    """Add two nodes that listen only on IPv6. The seed resolves to them, and to these addresses."""
+    hosts = ["fd00::1", "fd00::2"]
+    fleet._hosts = iter(hosts)
+    fleet.resolve = lambda node, name: [*hosts, *ipv4_addresses]
+    return [fleet.add(bind=(host,)) for host in hosts]
+
+
+def test_ipv6_only_nodes_do_not_wait_for_their_ipv4_addresses():
+    fleet = Fleet(0, 0, Layout(1, 1))
+    add_ipv6_nodes(fleet, ["10.1.0.1", "10.1.0.2"])
+    assert fleet.form().shape() == [2]
+
+
+def test_ipv6_only_nodes_wait_if_some_node_has_only_an_ipv4_address():
+    fleet = Fleet(0, 0, Layout(1, 1))
+    nodes = add_ipv6_nodes(fleet, ["10.1.0.1", "10.1.0.2", "10.1.0.3"])
+    assert_waits(fleet, nodes, "there is no answer from 10.1.0.1")
+
+
+def test_ipv6_only_nodes_create_no_second_cluster_beside_one_on_ipv4():
+    fleet = Fleet(0, 2, Layout(1, 1)).form()
+    add_ipv6_nodes(fleet, fleet.hosts())
+    fleet.run(LONG_MS)
+    assert len({fleet.info(node)["cluster_id"] for node in fleet.nodes}) == 1
+
+
 # Obstacles
 
 
