@@ -78,6 +78,23 @@ def test_generated_shapes_agree(oracle, system, protocol, kind):
     assert found is None, f"{batch[found[0]]}\n{found[1]}"
 
 
+@pytest.mark.parametrize(
+    ("holes", "is_valid"),
+    [
+        ("(0 2, 1 3, 1 1, 0 2)", True),
+        ("(1 0, 0.5 3, 1.5 3, 1 0)", True),
+        ("(0 2, 1 2.5, 1 1.5, 0 2), (0 1, 1 1.2, 1 0.8, 0 1), (0 3, 1 3.2, 1 2.8, 0 3)", True),
+        ("(0.5 2, 1 3, 1 1, 0.5 2), (1 2, 2 3, 2 1, 1 2)", True),
+        ("(-0.1 2, 1 3, 1 1, -0.1 2)", False),
+        ("(0 1, 0 3, 1 2, 0 1)", False),
+    ],
+)
+def test_a_hole_may_touch_another_ring_in_one_point(system, holes, is_valid):
+    node = indexed(system, area=f"POLYGON((0 0, 4 0, 4 4, 0 4, 0 0), {holes})")
+    assert len(find(node, "CONTAINS", "POINT(3 2)")) == is_valid
+    assert not find(node, "CONTAINS", "POINT(0.9 2)")
+
+
 def on_whole_degrees(rng):
     """Such shapes often share a corner or a part of a meridian."""
     (west, east), (south, north) = (sorted(rng.sample(range(low, low + 6), 2)) for low in (6, 46))

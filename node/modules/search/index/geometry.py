@@ -11,13 +11,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from shoal.node.modules.search.extras import library
-from shoal.node.modules.search.index.parts import Mask
+from shoal.node.modules.search.index.parts import Mask, Numbers
 from shoal.node.modules.search.index.wkt import Ring, ShapeError
 
 _WKB_POINT, _WKB_POLYGON = 1, 3
 _HEMISPHERE = 1.41
 """A little less than the chord of a right angle."""
 _ROUNDING, _ROUNDING_METERS = 1e-12, 1e-7
+_ROUNDING_RADIANS = _ROUNDING_METERS / 6_371_000
 FEW_EDGES, _STEP_DEGREES = 24, 1e-6
 _PREDICATES = {b"WITHIN": "contains", b"CONTAINS": "within", b"INTERSECTS": "intersects"}
 """As seen from the query's shape, which must come first to be used in its prepared form."""
@@ -109,21 +110,74 @@ def _binary(rings: list[Ring]) -> bytes:
 
 def spherical_shape(rings: list[Ring]) -> Shape:
     """Edges follow great circles, and a ring encloses its smaller side, unless that has both poles."""
-    spherely, (outline, *holes), points = library(b"SPHERICAL"), rings, sum(map(len, rings))
+    spherely = library(b"SPHERICAL")
+    outline = rings[0]
+    points = sum(map(len, rings))
     box = _box_in_space(rings)
     if points > 1 and len({(x % 360 if abs(y) != 90 else 0, y) for x, y in outline}) < 3:
         raise ShapeError("invalid geometry: Geometry has wrong topological dimension")
     try:
-        geometry = (
-            spherely.create_polygon(outline, holes) if points > 1 else spherely.create_point(*outline[0])
-        )
-        if box[3] - box[0] > 2 * _HEMISPHERE and _has_both_poles(spherely.create_polygon(outline)):
-            holes = [_counterclockwise(hole)[::-1] for hole in holes]
-            geometry = spherely.create_polygon(_counterclockwise(outline), holes, oriented=True)
+        geometry = _polygon(rings, box) if points > 1 else spherely.create_point(*outline[0])
     except (ValueError, RuntimeError) as error:
         raise ShapeError(f"invalid geometry: {error}") from None
     memory = 600 + (points > 1) * 650 * len(rings) + 60 * points
     return Shape(geometry, box, points, memory)
+
+
+def _polygon(rings: list[Ring], box: tuple[float, ...]) -> Any:
+    spherely = library(b"SPHERICAL")
+    try:
+        polygon = spherely.create_polygon(rings[0], rings[1:])
+    except (ValueError, RuntimeError):
+        rings = _with_shared_corners(rings)
+        polygon = spherely.create_polygon(rings[0], rings[1:])
+    if box[3] - box[0] > 2 * _HEMISPHERE and _has_both_poles(spherely.create_polygon(rings[0])):
+        holes = [_counterclockwise(hole)[::-1] for hole in rings[1:]]
+        return spherely.create_polygon(_counterclockwise(rings[0]), holes, oriented=True)
+    return polygon
+
+
+def _with_shared_corners(rings: list[Ring]) -> list[Ring]:
+    """Split each edge at the corners of other rings that lie on it.
+
+    A hole may touch the outline or another hole, but the library accepts that only at a corner of both.
+    """
+    if len(rings) == 1:
+        return rings
+    corners = list(chain(*rings))
+    vectors = np.array(list(map(_unit_vector, corners)))
+    split_rings = []
+    first = 0
+    for ring in rings:
+        starts = vectors[first : first + len(ring)]
+        ends = np.roll(starts, -1, axis=0)
+        normals = np.cross(starts, ends - starts)
+        own_corners = set(ring)
+        split: Ring = []
+        for corner, start, end, normal in zip(ring, starts, ends, normals, strict=True):
+            touching = dict.fromkeys(corners[at] for at in _on_edge(vectors, start, end, normal))
+            split += [corner, *(each for each in touching if each not in own_corners)]
+            own_corners.update(touching)
+        split_rings.append(split)
+        first += len(ring)
+        if sum(map(len, split_rings)) > first + len(corners):  # in a valid polygon, a corner splits one edge
+            return rings
+    return split_rings
+
+
+def _on_edge(vectors: Numbers, start: Numbers, end: Numbers, normal: Numbers) -> list[int]:
+    """Return the positions of the unit vectors that lie inside an edge, in order from its start."""
+    on_circle = np.flatnonzero(np.abs(vectors @ normal) < _ROUNDING_RADIANS * math.hypot(*normal))
+    from_start = vectors[on_circle] - start
+    is_between = (from_start * (vectors[on_circle] - end)).sum(axis=1) < 0
+    order = (from_start[is_between] @ (end - start)).argsort()
+    positions: list[int] = on_circle[is_between][order].tolist()
+    return positions
+
+
+def _unit_vector(corner: tuple[float, float]) -> tuple[float, float, float]:
+    east, north = map(math.radians, corner)
+    return math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)
 
 
 def _has_both_poles(polygon: Any) -> bool:
@@ -141,10 +195,7 @@ def _box_in_space(rings: list[Ring]) -> tuple[float, ...]:
 
     A cap that is smaller than a hemisphere is convex. So if it has a polygon's corners, it has the polygon.
     """
-    corners = []
-    for longitude, latitude in chain(*rings):
-        east, north = math.radians(longitude), math.radians(latitude)
-        corners.append((math.cos(north) * math.cos(east), math.cos(north) * math.sin(east), math.sin(north)))
+    corners = list(map(_unit_vector, chain(*rings)))
     x, y, z = map(math.fsum, zip(*corners, strict=True))
     length = math.hypot(x, y, z)
     x, y, z = center = (x / length, y / length, z / length) if length else corners[0]
