@@ -57,15 +57,13 @@ def valkey9() -> Iterator[RealServer]:
 
 
 @pytest.fixture(scope="session")
-def generations(
-    redis8: RealServer, redis82: RealServer, redis88: RealServer, valkey9: RealServer
-) -> Generations:
-    return Generations({"redis8": redis8, "redis82": redis82, "redis88": redis88, "valkey9": valkey9})
+def generations(redis88: RealServer, valkey9: RealServer) -> Generations:
+    return Generations({"redis88": redis88, "valkey9": valkey9})
 
 
 @pytest.fixture
-def twin(redis8: RealServer) -> Twin:
-    return Twin(redis8)
+def twin(redis88: RealServer) -> Twin:
+    return Twin(redis88)
 
 
 @pytest.fixture(params=["in one dict", "wide"])

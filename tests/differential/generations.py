@@ -1,4 +1,4 @@
-"""Picks the reference server for a command: the oldest since Redis 8.0 that has all of Shoal's options."""
+"""Picks the reference server for a command: Redis 8.8, or Valkey for the commands that only it has."""
 
 from __future__ import annotations
 
@@ -11,15 +11,6 @@ from tests.differential.executor import RealServer
 NEWEST = (8, 8)
 """The newest reference version of Redis. Newer options have their own tests."""
 
-EXTENDED_IN = {
-    "BITOP": "redis82",
-    "XADD": "redis82",
-    "XTRIM": "redis82",
-    "XREADGROUP": "redis88",
-    "SET": "redis88",
-}
-"""Commands that gained options after Redis 8.0, and the first server that has them."""
-
 
 def is_newer(since: str | None) -> bool:
     """Whether this version is newer than every reference server."""
@@ -28,7 +19,7 @@ def is_newer(since: str | None) -> bool:
 
 @dataclass(frozen=True)
 class Generations:
-    """Real servers by name, from the oldest to the newest."""
+    """Real servers by name, in order of preference."""
 
     servers: dict[str, RealServer]
 
@@ -41,5 +32,5 @@ class Generations:
             assert isinstance(infos, list)
             for spec, info in zip(wanted, infos, strict=True):
                 if info is not None:
-                    found.setdefault(spec.name, EXTENDED_IN.get(spec.name, name))
+                    found.setdefault(spec.name, name)
         return found

@@ -18,10 +18,6 @@ PAIRED_SCANS = frozenset({b"HSCAN", b"ZSCAN"})
 TIMES = frozenset({b"idle", b"seen-time"})
 SINCE_7_2 = frozenset({b"inactive", b"active-time"})
 """Time fields of XINFO that Redis 7.0 lacks."""
-SINCE_8_6 = frozenset(
-    b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count".split()
-)
-"""Fields of XINFO about idempotent producers and XNACK, which we report only for streams that use them."""
 NODE_COUNTS = frozenset({b"radix-tree-keys", b"radix-tree-nodes"})
 """Ignored in XINFO STREAM FULL, which also runs on restored payloads: Shoal's omit empty nodes."""
 MILLISECONDS = frozenset({b"PTTL", b"PEXPIRETIME", b"HPTTL", b"HPEXPIRETIME"})
@@ -67,8 +63,8 @@ def _without_times(reply: Reply) -> Reply:
         return kind, [*parts[:-2], parts[-1]]
     shown = [_without_times(part) for part in parts]
     names = [(place, name) for place, (_, name) in enumerate(shown) if isinstance(name, bytes)]
-    hidden = {place + 1 for place, name in names if name in TIMES | SINCE_7_2 | SINCE_8_6}
-    hidden |= {place for place, name in names if name in SINCE_7_2 | SINCE_8_6}
+    hidden = {place + 1 for place, name in names if name in TIMES | SINCE_7_2}
+    hidden |= {place for place, name in names if name in SINCE_7_2}
     if any(name == b"entries" for _, name in names):
         hidden |= {place + 1 for place, name in names if name in NODE_COUNTS}
     return kind, [part for place, part in enumerate(shown) if place not in hidden]

@@ -15,10 +15,10 @@ from shoal.node.server.acl.catalog import Catalog
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import check_same, parse
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 DIGEST = "34344e4d60c2b6d639b7bd22e18f2b0b91bc34bf0ac5f9952744435093cfb4e6"
 COMMAND_NAMES = (
@@ -112,15 +112,15 @@ def declared(info: list[Any]) -> CommandSpec:
 
 
 @pytest.fixture(scope="module")
-def catalog(redis8: RealServer) -> Catalog:
+def catalog(redis88: RealServer) -> Catalog:
     """The commands of Redis 8.0, without those of its vector sets module."""
-    infos: Any = redis8.run("COMMAND").value
+    infos: Any = redis88.run("COMMAND").value
     return Catalog({info[0]: declared(info) for info in infos if b"module" not in info[2]})
 
 
 @pytest.fixture(params=[2, 3])
-def redis(redis8: RealServer, request: pytest.FixtureRequest) -> Iterator[RedisClient]:
-    redis = RedisClient(str(redis8.socket.getpeername()), request.param)
+def redis(redis88: RealServer, request: pytest.FixtureRequest) -> Iterator[RedisClient]:
+    redis = RedisClient(str(redis88.socket.getpeername()), request.param)
     yield redis
     redis.close()
 
@@ -168,7 +168,7 @@ def test_permissions_match_redis(
 
 def test_categories_contain_the_same_commands_as_in_redis(redis: RedisClient, catalog: Catalog) -> None:
     ours = ShoalClient(redis.resp, catalog)
-    assert [name for name in ours("ACL", "CAT") if name != b"array"] == redis("ACL", "CAT")
+    assert ours("ACL", "CAT") == redis("ACL", "CAT")
     for name in CATEGORIES.split():
         mine, real = ours("ACL", "CAT", name), redis("ACL", "CAT", name)
         assert sorted(mine) == sorted(real), name
@@ -283,9 +283,9 @@ NOT_PLAIN = {"transaction": "a permission that is lost before EXEC discards the 
 
 @pytest.mark.parametrize("resp", [2, 3])
 @pytest.mark.parametrize("script", plain_mode.cases(SCRIPTS, NOT_PLAIN))
-def test_acl_scenarios_match_redis(redis8: RealServer, script: str, resp: int) -> None:
-    address = str(redis8.socket.getpeername())
+def test_acl_scenarios_match_redis(redis88: RealServer, script: str, resp: int) -> None:
+    address = str(redis88.socket.getpeername())
     try:
         check_same(address, parse(script), resp, show_ids=True)
     finally:
-        redis8.run("ACL", "DELUSER", "ann")
+        redis88.run("ACL", "DELUSER", "ann")

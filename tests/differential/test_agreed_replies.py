@@ -10,9 +10,9 @@ from random import Random
 import pytest
 
 from tests.differential.twin import Twin, encoded
-from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY8_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER, VALKEY8_SERVER)
+pytestmark = needs(REDIS88_SERVER, VALKEY8_SERVER)
 
 MANY_MEMBERS = " ".join(f"{number} m{number}" for number in range(1, 200))
 CASES = {
@@ -48,7 +48,7 @@ CASES = {
 }
 
 
-@pytest.fixture(params=["redis8", "valkey8"])
+@pytest.fixture(params=["redis88", "valkey8"])
 def twin(request: pytest.FixtureRequest) -> Twin:
     twin = Twin(request.getfixturevalue(request.param))
     twin.theirs.ask(b"RESET\r\nFLUSHALL\r\n")

@@ -20,9 +20,9 @@ from tests.differential.test_sorting import SORTS
 from tests.differential.test_streams import ENTRIES, GROUP_COMMANDS, READS
 from tests.differential.test_strings import STRING_COMMANDS
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 TRANSACTIONS: list[Part] = [
     concat(any_case("MULTI")),

@@ -21,12 +21,12 @@ from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
 from tests.differential.reply_differences import comparable, is_known
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import Reply, parse_all
-from tests.peers import REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
 builtin_commands.load()
 
 pytestmark = [
-    needs(REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER),
+    needs(REDIS88_SERVER, VALKEY9_SERVER),
 ]
 
 DATA: list[Command] = [
@@ -199,8 +199,8 @@ LONG_LINES: list[Command] = [
 
 
 @pytest.mark.parametrize("line", LONG_LINES, ids=[line[0].decode() for line in LONG_LINES])
-def test_a_million_bad_arguments_are_refused_and_change_nothing(redis8: RealServer, line: Command) -> None:
-    twin = Twin(redis8)
+def test_a_million_bad_arguments_are_refused_and_change_nothing(redis88: RealServer, line: Command) -> None:
+    twin = Twin(redis88)
     request, reply = encoded([line]), []
     for server in (twin.ours, twin.theirs):
         server.ask(encoded(DATA))

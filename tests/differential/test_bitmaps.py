@@ -7,9 +7,9 @@ import pytest
 from tests.differential.executor import RealServer
 from tests.differential.grammar import INTEGERS, KEYS, Part, any_case, concat, integers, one_of, pick, several
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, REDIS82_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 OFFSETS = one_of(integers(0, 40), pick(-1, "x", 1 << 32, (1 << 63) - 1))
 BITS = pick(0, 1, 0, 1, 2, -1, "x")
@@ -50,9 +50,8 @@ def test_bit_commands_match_redis(twin: Twin) -> None:
     run_any(twin, BIT_COMMANDS)
 
 
-@needs(REDIS82_SERVER)
-def test_newer_operations_match_redis_8_2(redis82: RealServer) -> None:
-    run_any(Twin(redis82), NEWER_OPERATIONS)
+def test_newer_operations_match_redis(redis88: RealServer) -> None:
+    run_any(Twin(redis88), NEWER_OPERATIONS)
 
 
 @pytest.mark.parametrize("overflow", ["WRAP", "SAT", "FAIL"])

@@ -19,10 +19,10 @@ from shoal.node.resp.writer import encode_command
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.grammar import Command, Part, any_case, concat, drawn, pick, several
-from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 WAITERS = 4
 WRITER = WAITERS
@@ -307,24 +307,24 @@ def check(server: RealServer, done: list[Step]) -> None:
 @settings(max_examples=100, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_clients_blocked_on_several_keys_are_served_as_in_redis(
-    redis8: RealServer, kind: str, data: st.DataObject
+    redis88: RealServer, kind: str, data: st.DataObject
 ) -> None:
-    check(redis8, data.draw(st.lists(SEVERAL_KEYS[kind], min_size=3, max_size=20)))
+    check(redis88, data.draw(st.lists(SEVERAL_KEYS[kind], min_size=3, max_size=20)))
 
 
 @pytest.mark.parametrize("kind", ONE_KEY)
 @settings(max_examples=60, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_clients_blocked_on_one_type_are_served_as_in_redis(
-    redis8: RealServer, kind: str, data: st.DataObject
+    redis88: RealServer, kind: str, data: st.DataObject
 ) -> None:
-    check(redis8, data.draw(st.lists(ONE_KEY[kind], min_size=3, max_size=20)))
+    check(redis88, data.draw(st.lists(ONE_KEY[kind], min_size=3, max_size=20)))
 
 
 @plain_mode.differs("the queued commands of two clients may run in any order")
-def test_input_queued_while_blocked_runs_before_the_next_client_resumes(redis8: RealServer) -> None:
+def test_input_queued_while_blocked_runs_before_the_next_client_resumes(redis88: RealServer) -> None:
     check(
-        redis8,
+        redis88,
         [
             (WRITER, [(b"RPUSH", b"b", b"3", b"4", b"2")]),
             (0, [(b"BLPOP", b"a", b"0"), (b"BLPOP", b"b", b"0")]),
@@ -335,7 +335,6 @@ def test_input_queued_while_blocked_runs_before_the_next_client_resumes(redis8: 
     )
 
 
-@needs(REDIS88_SERVER)
 def test_consumers_that_wait_with_claim_are_served_as_by_redis(redis88: RealServer) -> None:
     lines = [
         (WRITER, "XGROUP CREATE a g 0 MKSTREAM"),
@@ -352,20 +351,20 @@ def test_consumers_that_wait_with_claim_are_served_as_by_redis(redis88: RealServ
     check(redis88, [(number, [tuple(line.encode().split())]) for number, line in lines])
 
 
-def test_a_client_is_served_from_its_first_key_whichever_was_filled_first(redis8: RealServer) -> None:
+def test_a_client_is_served_from_its_first_key_whichever_was_filled_first(redis88: RealServer) -> None:
     pushes = [(b"MULTI",), (b"RPUSH", b"b", b"1"), (b"RPUSH", b"a", b"2"), (b"EXEC",)]
-    check(redis8, [(0, [(b"BLPOP", b"a", b"b", b"0")]), (WRITER, pushes)])
+    check(redis88, [(0, [(b"BLPOP", b"a", b"b", b"0")]), (WRITER, pushes)])
 
 
 @plain_mode.differs("SWAPDB is refused")
-def test_swapdb_serves_the_clients_of_all_keys_in_some_order(redis8: RealServer) -> None:
+def test_swapdb_serves_the_clients_of_all_keys_in_some_order(redis88: RealServer) -> None:
     lines = [
         (WRITER, b"RPUSH a 1\r\nRPUSH b 2\r\nSWAPDB 0 1\r\n"),
         (0, b"BRPOPLPUSH a c 0\r\n"),
         (1, b"BRPOPLPUSH b c 0\r\n"),
         (WRITER, b"SWAPDB 0 1\r\nLLEN c\r\n"),
     ]
-    with connected(redis8) as theirs:
+    with connected(redis88) as theirs:
         for connections in (ShoalConnections(), theirs):
             for number, line in lines:
                 connections.send(number, line)

@@ -28,11 +28,11 @@ from tests.differential.grammar import (
 from tests.differential.test_all_types import FAMILIES
 from tests.differential.test_sorting import ELEMENTS, LIMIT, NUMBERS, ORDER
 from tests.differential.twin import Ours, Twin, now_ms, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.ports import free_port
 from tests.processes.nodes import wait_until
 
-pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("there is no cluster mode")]
+pytestmark = [needs(REDIS88_SERVER), plain_mode.differs("there is no cluster mode")]
 
 ALL_SLOTS = b"CLUSTER ADDSLOTSRANGE 0 16383\r\n"
 PATTERNS = pick(
@@ -79,7 +79,7 @@ def serving_every_slot() -> Ours:
 def twin() -> Iterator[Twin]:
     options = ("--cluster-enabled", "yes", "--bind", "127.0.0.1", "--cluster-port", str(free_port()))
     with real_redis(
-        REDIS8_SERVER, "--enable-debug-command", "yes", *options, "--port", str(free_port())
+        REDIS88_SERVER, "--enable-debug-command", "yes", *options, "--port", str(free_port())
     ) as real:
         twin = Twin(real)
         twin.theirs.ask(ALL_SLOTS)

@@ -24,12 +24,12 @@ from tests.differential.generations import Generations, is_newer
 from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import parse_all
-from tests.peers import REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
 builtin_commands.load()
 
 pytestmark = [
-    needs(REDIS8_SERVER, REDIS82_SERVER, REDIS88_SERVER, VALKEY9_SERVER),
+    needs(REDIS88_SERVER, VALKEY9_SERVER),
 ]
 
 LEADING_DIGITS = re.compile(rb"\s*[+-]?\d")
@@ -245,6 +245,6 @@ def test_the_keys_of_any_command_line_are_those_that_redis_finds(
     assert found > 20_000
 
 
-def test_the_keys_of_unusual_lines_are_those_that_redis_finds(redis8: RealServer) -> None:
-    with twin_with_protocol(2, redis8) as twin:
+def test_the_keys_of_unusual_lines_are_those_that_redis_finds(redis88: RealServer) -> None:
+    with twin_with_protocol(2, redis88) as twin:
         compare(twin, questions(tuple(map(str.encode, line)) for line in UNUSUAL))

@@ -6,9 +6,9 @@ from tests.differential.executor import RealServer
 from tests.differential.grammar import Command
 from tests.differential.twin import Twin, encoded
 from tests.differential.typed_replies import Reply, parse_all
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 PATTERNS = (
     "*",
@@ -52,9 +52,9 @@ def names(reply: Reply) -> set[bytes]:
     return {name for _, name in listed}
 
 
-def test_filtered_lists_match_redis(redis8: RealServer) -> None:
+def test_filtered_lists_match_redis(redis88: RealServer) -> None:
     """Only commands that both servers have are compared."""
-    twin = Twin(redis8)
+    twin = Twin(redis88)
     categories = [name.decode() for name in names(parse_all(twin.theirs.ask(encoded([(b"ACL", b"CAT")])))[0])]
     filters = [("PATTERN", pattern) for pattern in PATTERNS]
     filters += [("ACLCAT", category) for category in (*categories, *UNUSUAL_CATEGORIES)]
@@ -66,24 +66,24 @@ def test_filtered_lists_match_redis(redis8: RealServer) -> None:
         assert names(mine) & known == names(real) & known, question
 
 
-def test_unknown_names_and_bad_filters_match_redis(redis8: RealServer) -> None:
+def test_unknown_names_and_bad_filters_match_redis(redis88: RealServer) -> None:
     asked = [(b"COMMAND", *line.encode().split()) for line in REFUSED]
-    for question, mine, real in zip(asked, *ask(Twin(redis8), asked), strict=True):
+    for question, mine, real in zip(asked, *ask(Twin(redis88), asked), strict=True):
         assert mine == real, question
 
 
-def test_information_comes_in_the_order_asked_for(redis8: RealServer) -> None:
+def test_information_comes_in_the_order_asked_for(redis88: RealServer) -> None:
     asked = [(b"COMMAND", b"INFO", b"get", b"nosuch", b"CONFIG|GET", b"GET", b"config")]
-    mine, real = ask(Twin(redis8), asked)
+    mine, real = ask(Twin(redis88), asked)
     assert [_name_and_arity(info) for info in _parts(mine[0])] == [
         _name_and_arity(info) for info in _parts(real[0])
     ]
 
 
-def test_as_many_commands_are_counted_as_listed(redis8: RealServer) -> None:
+def test_as_many_commands_are_counted_as_listed(redis88: RealServer) -> None:
     """The count differs from that of Redis 8.0, which has vector sets and lacks newer commands."""
     asked = [(b"COMMAND", b"COUNT"), (b"COMMAND",), (b"COMMAND", b"INFO"), (b"COMMAND", b"LIST")]
-    for answers in ask(Twin(redis8), asked):
+    for answers in ask(Twin(redis88), asked):
         (_, count), whole, infos, listed = answers
         assert count == b"%d" % len(_parts(whole)) == b"%d" % len(_parts(infos))
         assert count == b"%d" % sum(b"|" not in name for name in names(listed))

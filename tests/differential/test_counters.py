@@ -13,9 +13,9 @@ from tests.differential.grammar import Part, read_commands
 from tests.differential.test_all_types import FAMILIES
 from tests.differential.twin import BATCH_BYTES, Client, Theirs, Twin, encoded, our_client
 from tests.patience import DEADLINE_SECONDS
-from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY8_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER, VALKEY8_SERVER)
+pytestmark = needs(REDIS88_SERVER, VALKEY8_SERVER)
 
 FRESH = b"RESET\r\nFLUSHALL SYNC\r\nCONFIG RESETSTAT\r\n"
 DELIVERIES = (b"XREADGROUP", b"XCLAIM", b"XAUTOCLAIM")
@@ -83,7 +83,7 @@ def lazily_freed(server: Client) -> int:
     ],
 )
 def test_the_same_values_count_as_freed_lazily(adding: str, times: int, deleting: str, expected: int) -> None:
-    with real_redis(REDIS8_SERVER) as real:
+    with real_redis(REDIS88_SERVER) as real:
         for server in (our_client(), Theirs(real)):
             server.ask(f'EVAL "for i=1,{times} do redis.call({adding}) end" 0\r\n{deleting}\r\n'.encode())
             deadline = time.monotonic() + DEADLINE_SECONDS

@@ -25,9 +25,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 LATER = 5_000_000_000_000
 EVEN_LATER = 6_000_000_000_000
@@ -182,11 +182,11 @@ REPLIES = """
 """
 
 
-def test_replies_and_errors_are_those_of_redis(redis8: RealServer) -> None:
-    compare(LocalServer(), redis8, [split_command(line) for line in REPLIES.strip().splitlines()])
+def test_replies_and_errors_are_those_of_redis(redis88: RealServer) -> None:
+    compare(LocalServer(), redis88, [split_command(line) for line in REPLIES.strip().splitlines()])
 
 
-def test_field_ttls_survive_copy_rename_and_move(redis8: RealServer) -> None:
+def test_field_ttls_survive_copy_rename_and_move(redis88: RealServer) -> None:
     lines = """
         HSET h a 1 b 2
         HPEXPIREAT h 5000000000000 FIELDS 1 a
@@ -201,8 +201,8 @@ def test_field_ttls_survive_copy_rename_and_move(redis8: RealServer) -> None:
         RENAME other copy
         HPEXPIRETIME copy FIELDS 1 a
     """
-    redis8.run("FLUSHALL")
-    compare(LocalServer(), redis8, [split_command(line) for line in lines.strip().splitlines()])
+    redis88.run("FLUSHALL")
+    compare(LocalServer(), redis88, [split_command(line) for line in lines.strip().splitlines()])
 
 
 KEY = pick("h", "i", b"\x00\xff\r\n")
@@ -243,6 +243,9 @@ FIELD_EXPIRY: list[Part] = [
         PAIRS,
     ),
     concat("HSETEX", KEY, several(one_of(any_case("FNX", "FXX", "KEEPTTL"), EXPIRY_OPTION), 3), PAIRS),
+    concat("HPEXPIREAT", KEY, EXPIRY_MS, CONDITION, FIELDS, several(one_of(CONDITION, FIELDS), 2)),
+    concat("HGETEX", KEY, FIELDS, several(one_of(any_case("PERSIST", "EX"), EXPIRY_OPTION, FIELDS), 2)),
+    concat("HSETEX", KEY, PAIRS, several(one_of(any_case("FXX", "KEEPTTL", "FIELDS"), EXPIRY_OPTION), 2)),
     concat("HSET", KEY, FIELD, TEXTS),
     concat("HSET", KEY, several(concat(FIELD, TEXTS), 4, 1)),
     concat("HSETNX", KEY, FIELD, TEXTS),
@@ -264,8 +267,8 @@ PROBES: list[Command] = [
 ]
 
 
-def test_generated_commands_match_redis(redis8: RealServer) -> None:
-    run_any(Twin(redis8, PROBES), FIELD_EXPIRY)
+def test_generated_commands_match_redis(redis88: RealServer) -> None:
+    run_any(Twin(redis88, PROBES), FIELD_EXPIRY)
 
 
 @settings(max_examples=80)
@@ -282,19 +285,19 @@ def test_a_replica_has_the_same_field_expiries(commands: list[Command]) -> None:
         assert ask(replica, question) == ask(ours, question)
 
 
-def test_dumps_are_restored_by_each_other(redis8: RealServer) -> None:
+def test_dumps_are_restored_by_each_other(redis88: RealServer) -> None:
     ours = LocalServer()
     for entries in (4, 512):  # a table, a listpack
-        redis8.run("CONFIG", "SET", "hash-max-listpack-entries", entries)
-        for server in (ours, redis8):
+        redis88.run("CONFIG", "SET", "hash-max-listpack-entries", entries)
+        for server in (ours, redis88):
             server.run("FLUSHALL")
             for number in range(10):
                 server.run("HSET", "h", f"field{number}", "v" * number)
             server.run("HPEXPIREAT", "h", LATER, "FIELDS", 1, "field1")
             server.run("HPEXPIREAT", "h", EVEN_LATER, "FIELDS", 2, "field2", "field3")
-        mine, real = ours.run("DUMP", "h").value, redis8.run("DUMP", "h").value
+        mine, real = ours.run("DUMP", "h").value, redis88.run("DUMP", "h").value
         assert isinstance(mine, bytes) and isinstance(real, bytes)
-        for server, payload in ((ours, real), (redis8, mine)):
+        for server, payload in ((ours, real), (redis88, mine)):
             assert server.run("RESTORE", "copy", 0, payload).value == b"OK"
             for key in ("h", "copy"):
                 names = [f"field{number}" for number in range(5)]
@@ -313,7 +316,7 @@ def test_a_hash_without_field_ttls_dumps_in_the_plain_format() -> None:
     assert ours.run("DUMP", "h").value == plain
 
 
-def test_expired_fields_are_invisible_to_every_command(redis8: RealServer) -> None:
+def test_expired_fields_are_invisible_to_every_command(redis88: RealServer) -> None:
     """HEXPIRE is left out: in Redis it revives an expired field that is not deleted yet."""
     probes = [
         "HGET h a",
@@ -333,20 +336,20 @@ def test_expired_fields_are_invisible_to_every_command(redis8: RealServer) -> No
         "HSETEX h FNX FIELDS 1 a 9",
     ]
     ours = LocalServer()
-    for server in (ours, redis8):
+    for server in (ours, redis88):
         server.run("FLUSHALL")
-    redis8.run("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    redis88.run("DEBUG", "SET-ACTIVE-EXPIRE", 0)
     try:
         for probe in probes:
-            for server in (ours, redis8):
+            for server in (ours, redis88):
                 server.run("DEL", "h")
                 server.run("HSET", "h", "a", 1, "b", 2)
                 server.run("HPEXPIRE", "h", 1, "FIELDS", 1, "a")
             time.sleep(0.005)
             for line in (probe, "HGET h a", "HTTL h FIELDS 1 a"):
-                assert ask(ours, split_command(line)) == ask(redis8, split_command(line)), probe
+                assert ask(ours, split_command(line)) == ask(redis88, split_command(line)), probe
     finally:
-        redis8.run("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+        redis88.run("DEBUG", "SET-ACTIVE-EXPIRE", 1)
 
 
 def test_a_hash_is_deleted_when_its_last_field_expires() -> None:

@@ -6,9 +6,9 @@ import pytest
 
 from tests.differential.executor import RealServer
 from tests.differential.test_scripts import Both
-from tests.peers import REDIS7_SERVER, REDIS8_SERVER, needs
+from tests.peers import REDIS7_SERVER, REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 LIBRARY = """#!lua name=mine
 redis.register_function('fails', function() error('x') end)
@@ -112,8 +112,8 @@ COMMANDS: tuple[tuple[str, ...], ...] = (
 
 
 @pytest.mark.parametrize("resp", [2, 3])
-def test_functions_answer_as_in_redis(resp: int, redis8: RealServer) -> None:
-    both = Both(redis8, resp)
+def test_functions_answer_as_in_redis(resp: int, redis88: RealServer) -> None:
+    both = Both(redis88, resp)
     both.ask("FUNCTION", "FLUSH")
     different = {args: answers for args in COMMANDS if len(set(answers := both.ask(*args))) > 1}
     both.ask("HELLO", "2")

@@ -16,9 +16,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 FIELDS = pick("f", "g", "h", "", b"\x00\xff\r\n")
 RANDOM_COUNTS = pick(0, 0, 100, *ODD_COUNTS)

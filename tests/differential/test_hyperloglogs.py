@@ -18,9 +18,9 @@ from tests.differential.grammar import (
     texts,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 SKETCHES = pick("h1", "h2", "h3", "text")
 ELEMENTS = one_of(integers(0, 300), integers(0, 1 << 60), texts(5), pick(*ODD_NUMBERS))
@@ -56,27 +56,27 @@ def test_hyperloglogs_match_redis(twin: Twin) -> None:
     run_any(twin, COMMANDS)
 
 
-def test_growing_hyperloglogs_keep_the_same_bytes_as_redis(redis8: RealServer) -> None:
+def test_growing_hyperloglogs_keep_the_same_bytes_as_redis(redis88: RealServer) -> None:
     """Covers thousands of run splits and joins, conversion to dense, and sparse and dense merges."""
     ours, rng = LocalServer(), Random(1)
-    redis8.run("FLUSHALL")
+    redis88.run("FLUSHALL")
     for step in range(30):
         key = f"h{step % 4}"
         added = [rng.randbytes(rng.randrange(1, 40)) for _ in range(80 if step < 22 else 2000)]
         merged = ("PFMERGE", f"merged{step % 3}", key, f"h{rng.randrange(4)}")
         for command in (("PFADD", key, *added), merged, ("PFCOUNT", key), ("PFCOUNT", key, "merged0")):
-            assert ours.run(*command) == redis8.run(*command), command[:2]
+            assert ours.run(*command) == redis88.run(*command), command[:2]
         for name in (key, merged[1]):
-            assert ours.run("GET", name) == redis8.run("GET", name), (step, name)
+            assert ours.run("GET", name) == redis88.run("GET", name), (step, name)
     encodings = {ours.run("PFDEBUG", "ENCODING", f"h{number}").value for number in range(4)}
     assert encodings == {b"dense"}
 
 
-def test_merging_into_a_sparse_hyperloglog_gives_the_same_bytes_as_redis(redis8: RealServer) -> None:
+def test_merging_into_a_sparse_hyperloglog_gives_the_same_bytes_as_redis(redis88: RealServer) -> None:
     """The registers are so close together that runs are joined frequently."""
     ours, rng = LocalServer(), Random(2)
-    redis8.run("FLUSHALL")
-    for server in (ours, redis8):
+    redis88.run("FLUSHALL")
+    for server in (ours, redis88):
         server.run("SET", "empty", bytes(hyperloglog.empty()))
     for step in range(30):
         runs = bytearray()
@@ -102,4 +102,4 @@ def test_merging_into_a_sparse_hyperloglog_gives_the_same_bytes_as_redis(redis8:
             ("GET", target),
             ("PFCOUNT", target),
         ):
-            assert ours.run(*command) == redis8.run(*command), (step, command[:2])
+            assert ours.run(*command) == redis88.run(*command), (step, command[:2])

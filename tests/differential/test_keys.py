@@ -20,9 +20,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 CONDITIONS = several(any_case("NX", "XX", "GT", "LT", "BOGUS"), 2)
 FUTURE_SECONDS = pick(4_000_000_000, 4_000_000_001, 5_000_000_000)
@@ -82,10 +82,10 @@ PAYLOAD_MAKERS: list[Command] = [
 
 
 @pytest.mark.parametrize("maker", PAYLOAD_MAKERS, ids=str)
-def test_payloads_travel_in_both_directions(redis8: RealServer, maker: Command) -> None:
-    redis8.run("SELECT", 0)
+def test_payloads_travel_in_both_directions(redis88: RealServer, maker: Command) -> None:
+    redis88.run("SELECT", 0)
     local = LocalServer()
-    for source, target in ((local, redis8), (redis8, local)):
+    for source, target in ((local, redis88), (redis88, local)):
         for server in (source, target):
             server.run("FLUSHALL")
         source.run(*maker)

@@ -17,10 +17,10 @@ from tests.differential.test_lists import SIDES
 from tests.differential.test_newer_strings import MSETEX_COMMANDS, VALKEY_COMMANDS
 from tests.differential.test_sorted_sets import AGGREGATE, PAIRS, TWO_KEYS
 from tests.differential.test_streams import ENTRIES, GROUP_COMMANDS
-from tests.peers import REDIS8_SERVER, REDIS88_SERVER, VALKEY9_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.unit.dataset.observing import observe
 
-pytestmark = needs(REDIS8_SERVER, REDIS88_SERVER, VALKEY9_SERVER)
+pytestmark = needs(REDIS88_SERVER, VALKEY9_SERVER)
 
 Event = tuple[bytes, bytes]
 """The event's name and the key."""
@@ -93,8 +93,8 @@ class Listener:
 
 
 @pytest.fixture(scope="module")
-def listeners(redis8: RealServer, redis88: RealServer, valkey9: RealServer) -> Iterator[dict[str, Listener]]:
-    servers = {"redis8": redis8, "redis88": redis88, "valkey9": valkey9}
+def listeners(redis88: RealServer, valkey9: RealServer) -> Iterator[dict[str, Listener]]:
+    servers = {"redis88": redis88, "valkey9": valkey9}
     for server in servers.values():
         server.run("CONFIG", "SET", "notify-keyspace-events", "EA")
     listeners = {name: Listener(server) for name, server in servers.items()}
@@ -105,8 +105,8 @@ def listeners(redis8: RealServer, redis88: RealServer, valkey9: RealServer) -> I
 
 
 FAMILIES = {
-    "collections": ("redis8", EVENT_COMMANDS),
-    "streams": ("redis8", ENTRIES + GROUP_COMMANDS),
+    "collections": ("redis88", EVENT_COMMANDS),
+    "streams": ("redis88", ENTRIES + GROUP_COMMANDS),
     "MSETEX": ("redis88", MSETEX_COMMANDS),
     "newer strings": ("valkey9", [each for each in VALKEY_COMMANDS if each not in MSETEX_COMMANDS]),
 }

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.differential.grammar import INTEGERS, KEYS, Part, any_case, concat, integers, one_of, pick, several
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 ELEMENTS = pick("a", "b", "c", "", b"\x00\xff\r\n")
 SIDES = any_case("LEFT", "RIGHT")

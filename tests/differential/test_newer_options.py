@@ -9,11 +9,11 @@ import pytest
 
 from tests.differential.executor import RealServer
 from tests.differential.test_scripts import Both
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 from tests.unit.server.scripting.test_script_cache import evict
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 LINES = """
     ZADD z 1 a 2.5 b 2.5 c inf d
@@ -106,9 +106,9 @@ LINES = """
 
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
-def both(request: pytest.FixtureRequest, redis8: RealServer) -> Iterator[Both]:
-    yield Both(redis8, request.param)
-    redis8.run("HELLO", "2")
+def both(request: pytest.FixtureRequest, redis88: RealServer) -> Iterator[Both]:
+    yield Both(redis88, request.param)
+    redis88.run("HELLO", "2")
 
 
 def test_newer_options_match_redis_8(both: Both) -> None:
@@ -140,9 +140,9 @@ def _inactive(both: Both, consumer: bytes) -> tuple[bool, bool]:
     return first, second
 
 
-def test_the_same_eval_scripts_are_evicted_as_in_redis_8(redis8: RealServer) -> None:
+def test_the_same_eval_scripts_are_evicted_as_in_redis_8(redis88: RealServer) -> None:
     def ask(*args: str | int) -> object:
-        return redis8.run(*map(str, args)).value
+        return redis88.run(*map(str, args)).value
 
     ask("SCRIPT", "FLUSH")
     assert evict(ask)[:2] == evict(World().client())[:2]

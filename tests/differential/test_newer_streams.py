@@ -14,9 +14,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.test_streams import CONSUMERS, COUNT, GROUPS, IDS, compare_streams
-from tests.peers import REDIS82_SERVER, REDIS88_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS82_SERVER, REDIS88_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 KEYS = pick("a", "a", "a", "b")
 ANY_KEYS = pick("a", "none", "text")
@@ -81,8 +81,8 @@ CLAIMED_BEFORE = commands(
 """Shoal tracks the order of deliveries within one millisecond only after a group's first CLAIM."""
 
 
-def test_deletions_treat_references_as_redis_8_2_does(redis82) -> None:
-    compare_streams(redis82, [*TRAFFIC, *DELETIONS], [*GROUPS_EXIST, *SOMETHING_DELETED])
+def test_deletions_treat_references_as_redis_does(redis88) -> None:
+    compare_streams(redis88, [*TRAFFIC, *DELETIONS], [*GROUPS_EXIST, *SOMETHING_DELETED])
 
 
 def test_claiming_reads_and_approximate_trims_match_redis_8_8(redis88) -> None:

@@ -21,13 +21,13 @@ from tests.differential.grammar import KEYS, Command, Part, concat, pick, read_c
 from tests.differential.test_all_types import FAMILIES
 from tests.differential.twin import BATCH_BYTES, Theirs, compare_replies, encoded
 from tests.differential.typed_replies import parse_all
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.ports import HOST
 from tests.processes.plain_cluster import plain_cluster
 
 pytestmark = [
     pytest.mark.processes,
-    needs(REDIS8_SERVER),
+    needs(REDIS88_SERVER),
     plain_mode.differs("these run in any case"),
 ]
 
@@ -50,7 +50,7 @@ def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Addres
     options = ("--cluster-plain-split-transactions", "yes")
     with (
         plain_cluster(tmp_path_factory.mktemp("plain"), *options) as cluster,
-        real_redis(REDIS8_SERVER, "--enable-debug-command", "yes") as real,
+        real_redis(REDIS88_SERVER, "--enable-debug-command", "yes") as real,
     ):
         yield (HOST, cluster.port), real.socket.getpeername()
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import Line, check_same, parse
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 SCRIPTS = {
     "messages to oneself follow the reply": """
@@ -252,8 +252,8 @@ KEYSPACE_SCRIPTS = {
 
 
 @pytest.fixture
-def address(redis8: RealServer) -> str:
-    return str(redis8.socket.getpeername())
+def address(redis88: RealServer) -> str:
+    return str(redis88.socket.getpeername())
 
 
 @pytest.mark.parametrize("resp", [2, 3])

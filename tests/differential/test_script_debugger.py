@@ -9,10 +9,10 @@ import pytest
 from shoal.node.resp.writer import encode_command
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 
-pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("SCRIPT DEBUG is refused")]
+pytestmark = [needs(REDIS88_SERVER), plain_mode.differs("SCRIPT DEBUG is refused")]
 
 SCRIPT = """local list = {1, 'x', {b = 2, 7}, 1.5, true}
 redis.call('set', KEYS[1], ARGV[1])
@@ -94,9 +94,9 @@ class RedisDebugger:
 
 
 @pytest.mark.parametrize("session", SESSIONS.values(), ids=SESSIONS)
-def test_debugger_sessions_match_redis(redis8: RealServer, session: str) -> None:
-    redis8.run("FLUSHALL")
-    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis8.socket.getpeername()))
+def test_debugger_sessions_match_redis(redis88: RealServer, session: str) -> None:
+    redis88.run("FLUSHALL")
+    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis88.socket.getpeername()))
     commands = session.split("|") if "|" in session else session.split()
     lines = [
         ["SCRIPT", "DEBUG", "SYNC"],
@@ -117,8 +117,8 @@ def test_debugger_sessions_match_redis(redis8: RealServer, session: str) -> None
         theirs.socket.close()
 
 
-def test_a_compile_error_ends_the_session(redis8: RealServer) -> None:
-    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis8.socket.getpeername()))
+def test_a_compile_error_ends_the_session(redis88: RealServer) -> None:
+    ours, theirs = ShoalDebugger(), RedisDebugger(str(redis88.socket.getpeername()))
     for argv in (["SCRIPT", "DEBUG", "sync"], ["EVAL", "return (", "0"]):
         mine = ours.send(*argv)
         assert theirs.send(*argv, length=len(mine)) == mine, argv

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from tests.differential.executor import RealServer
 from tests.differential.lua_values import LuaValue, literal, numbers, strings, values
 from tests.differential.test_scripts import Both
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 EXAMPLES = 150
 generated = settings(
@@ -43,8 +43,8 @@ end
 
 
 @pytest.fixture(scope="module")
-def both(redis8: RealServer) -> Both:
-    return Both(redis8, 2)
+def both(redis88: RealServer) -> Both:
+    return Both(redis88, 2)
 
 
 def check(both: Both, script: bytes, *arguments: bytes) -> None:

@@ -11,10 +11,10 @@ from shoal.node.resp.writer import encode_command
 from tests.differential import plain_mode, scripts
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.twin import END, Theirs, our_client
-from tests.peers import REDIS8_SERVER, VALKEY8_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY8_SERVER, needs
 from tests.unit.server.client import Client
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 TABLES = {
     name: scripts.lines(getattr(scripts, name))
@@ -49,9 +49,9 @@ def _raw(client: Client, command: bytes) -> bytes:
 
 
 @pytest.fixture(params=[2, 3], ids=["resp2", "resp3"])
-def both(request: pytest.FixtureRequest, redis8: RealServer) -> Iterator[Both]:
-    yield Both(redis8, request.param)
-    Theirs(redis8).ask(b"HELLO 2\r\n")
+def both(request: pytest.FixtureRequest, redis88: RealServer) -> Iterator[Both]:
+    yield Both(redis88, request.param)
+    Theirs(redis88).ask(b"HELLO 2\r\n")
 
 
 @needs(VALKEY8_SERVER)
@@ -122,12 +122,12 @@ MONITORED = (
 
 
 @plain_mode.differs("MONITOR is refused")
-def test_monitor_shows_what_a_script_calls_as_redis_does(redis8: RealServer) -> None:
-    both = Both(redis8, 2)
+def test_monitor_shows_what_a_script_calls_as_redis_does(redis88: RealServer) -> None:
+    both = Both(redis88, 2)
     watcher = both.mine.server.connect("127.0.0.1:1", "127.0.0.1:2")
     mine = Client.__new__(Client)
     mine.server, mine.session = both.mine.server, watcher
-    real = RealServer(redis8.socket.getpeername())
+    real = RealServer(redis88.socket.getpeername())
     _raw(mine, encode_command([b"MONITOR"]))
     real.run("MONITOR")
     for args in MONITORED:

@@ -19,9 +19,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 MEMBERS = pick("a", "b", "c", "d", "aa", "", b"\xff\r\n")
 GOOD_SCORES = pick("0", "1", "2", "-1", "2.5", "-0.25", "3e2", "inf", "-inf", "+inf", "1e20")
@@ -100,7 +100,6 @@ def test_sorted_set_commands_match_redis(twin: Twin) -> None:
     run_any(twin, [*CHANGES, *SIMPLE, *RANGES, *LEX_RANGES, *COMBINATIONS])
 
 
-@needs(REDIS88_SERVER)
 def test_aggregate_count_matches_redis_8_8(redis88) -> None:
     count = concat(several(WEIGHTS, 1), "AGGREGATE", any_case("COUNT"), several(AGGREGATE, 1))
     commands: list[Part] = [

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from tests.differential.executor import LocalServer, RealServer
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS8_SERVER, REDIS88_SERVER, needs
 from tests.unit.persistence.random_values import commands_for
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS8_SERVER, REDIS88_SERVER)
 
 
 def contents(server: LocalServer | RealServer, key: str) -> object:
@@ -34,12 +34,14 @@ def contents(server: LocalServer | RealServer, key: str) -> object:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_redis_restores_random_values(redis8: RealServer, seed: int) -> None:
+@pytest.mark.parametrize("name", ["redis8", "redis88"])
+def test_redis_restores_random_values(request: pytest.FixtureRequest, name: str, seed: int) -> None:
+    real = request.getfixturevalue(name)
     rng, ours = Random(seed), LocalServer()
-    ours.keyspace.pads_listpacks = True  # as Redis up to 8.2 needs
+    ours.keyspace.pads_listpacks = name == "redis8"  # as Redis up to 8.2 needs
     for number in range(50):
         for command in [("DEL", "built", "restored"), *commands_for(rng, b"built")]:
             ours.run(*command)
-            redis8.run(*command)
-        assert redis8.run("RESTORE", "restored", 0, ours.run("DUMP", "built").value).value == b"OK"
-        assert contents(redis8, "restored") == contents(redis8, "built") == contents(ours, "built"), number
+            real.run(*command)
+        assert real.run("RESTORE", "restored", 0, ours.run("DUMP", "built").value).value == b"OK"
+        assert contents(real, "restored") == contents(real, "built") == contents(ours, "built"), number

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
-from tests.differential import reply_differences
 from tests.differential import test_newer_streams as streams
 from tests.differential.grammar import INTEGERS, Part, any_case, concat, integers, one_of, pick, several
 from tests.differential.test_newer_streams import ANY_KEYS, KEYS, commands
@@ -47,11 +44,6 @@ PRODUCERS: list[Part] = [
     concat("COPY", KEYS, KEYS, "REPLACE"),
 ]
 CONFIGURED = commands("XCFGSET a IDMP-MAXSIZE 3", "XCFGSET b IDMP-DURATION 500")
-
-
-@pytest.fixture(autouse=True)
-def compare_all_fields(monkeypatch):
-    monkeypatch.setattr(reply_differences, "SINCE_8_6", frozenset())
 
 
 def test_released_entries_match_redis_8_8(redis88) -> None:

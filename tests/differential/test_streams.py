@@ -21,9 +21,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 NODE_ENTRIES = 3
 LONG_AGO_MS = 1_000_000_000_000
@@ -163,5 +163,5 @@ def compare_streams(real: RealServer, commands: list[Part], first: list[Command]
         real.run("CONFIG", "SET", "stream-node-max-entries", 100)
 
 
-def test_stream_commands_match_redis(redis8: RealServer) -> None:
-    compare_streams(redis8, [*ENTRIES, *READS, *GROUP_COMMANDS], A_GROUP)
+def test_stream_commands_match_redis(redis88: RealServer) -> None:
+    compare_streams(redis88, [*ENTRIES, *READS, *GROUP_COMMANDS], A_GROUP)

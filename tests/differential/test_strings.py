@@ -17,9 +17,9 @@ from tests.differential.grammar import (
     several,
 )
 from tests.differential.twin import Twin, run_any
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = needs(REDIS8_SERVER)
+pytestmark = needs(REDIS88_SERVER)
 
 ABSOLUTE = one_of(
     concat("PXAT", FUTURE_MS), concat("EXAT", pick(4_000_000_000, 0, -1, "x", 9223372036854776))

@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer
 from tests.differential.several_clients import WAIT_MS, Line, check_same
-from tests.peers import REDIS8_SERVER, needs
+from tests.peers import REDIS88_SERVER, needs
 
-pytestmark = [needs(REDIS8_SERVER), plain_mode.differs("CLIENT TRACKING is refused")]
+pytestmark = [needs(REDIS88_SERVER), plain_mode.differs("CLIENT TRACKING is refused")]
 
 SCRIPTS = {
     "a key that was read": """
@@ -364,9 +364,9 @@ def parse(script: str) -> list[Line]:
 
 
 @pytest.fixture
-def address(redis8: RealServer) -> str:
+def address(redis88: RealServer) -> str:
     """The server's address. Client ids are raised to two digits, so that no other reply looks like one."""
-    address = str(redis8.socket.getpeername())
+    address = str(redis88.socket.getpeername())
     for _ in range(10):
         RealServer(address).close()
     return address

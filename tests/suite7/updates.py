@@ -34,6 +34,7 @@ _DENIALS = {
 REPLACEMENTS = {
     "unit/acl": _DENIALS,
     "unit/acl-v2": _DENIALS,
+    "unit/type/stream-cgroups": {"[llength $reply] 18": "[llength $reply] 30"},  # XINFO STREAM FULL
     "unit/introspection": {
         "multi=-1 qbuf=": "multi=-1 *qbuf=",
         "set skip_configs {": "set skip_configs {" + NEWER_IMMUTABLE_DIRECTIVES,

@@ -7,13 +7,20 @@ from collections.abc import Sequence
 from shoal.node.commands.call import Call
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.hash.events import fields_changed
-from shoal.node.commands.hash.options import FIELDS, fields_of, parse_expiry
+from shoal.node.commands.hash.options import (
+    FIELDS,
+    MISSING_FIELDS,
+    REPEATED_FIELDS,
+    counted_fields,
+    fields_of,
+    parse_expiry,
+)
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
 from shoal.node.dataset.expiry.field_expiry import watch_fields
 from shoal.node.dataset.expiry.live_fields import LiveFields
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
-from shoal.node.resp.replies import Reply
+from shoal.node.resp.replies import CommandError, Reply, quoted
 
 _UPDATED = one_key(KeyUse.RW | KeyUse.UPDATE)
 _READ = one_key(KeyUse.RO | KeyUse.ACCESS)
@@ -95,20 +102,16 @@ def _expire_fields(
     """`time` is (amount, milliseconds per unit, base time in milliseconds)."""
     value = call.db.change_hash(key, args)
     at_ms = parse_expiry(*time, name)
-    conditions = args[:1] if args[0].upper() in _CONDITIONS else ()
-    fields = fields_of(
-        args[len(conditions) :], not_positive="ERR Parameter `numFields` should be greater than 0"
-    )
+    condition, fields = _condition_and_fields(args)
     if value is None:
         return [NO_FIELD] * len(fields)
-    condition = conditions[0].upper() if conditions else b""
     replies: list[Reply] = []
     done: list[bytes] = []
     is_expired = has_passed(call, at_ms)
     for field in fields:
         if field not in value:
             replies.append(NO_FIELD)
-        elif not _allows(condition, field_expiry(value, field), at_ms):
+        elif not _allows(condition.upper(), field_expiry(value, field), at_ms):
             replies.append(REFUSED)
         else:
             replies.append(DELETED if is_expired else DONE)
@@ -121,8 +124,35 @@ def _expire_fields(
         fields_deleted(call, key, value, done, len(done))
     elif done:
         expiries_changed(call, key, value, "hexpire", len(done), done)
+        conditions = [condition] if condition else []
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, *conditions, b"FIELDS", b"%d" % len(done), *done)
     return replies
+
+
+def _condition_and_fields(args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
+    """Parse `[NX | XX | GT | LT]` and the FIELDS list, in either order."""
+    condition = b""
+    fields: Sequence[bytes] = ()
+    at = 0
+    while at < len(args):
+        word = args[at].upper()
+        if word == b"FIELDS":
+            if fields:
+                raise CommandError(REPEATED_FIELDS)
+            if at + 2 >= len(args):
+                raise CommandError("ERR FIELDS requires at least numfields and one field argument")
+            fields = counted_fields(args, at + 1, 1, "ERR Parameter `numFields` should be greater than 0")
+            at += 1 + len(fields)
+        elif word not in _CONDITIONS:
+            raise CommandError(b"ERR unknown argument: " + quoted(args[at]))
+        elif condition.upper() not in (b"", word):
+            raise CommandError("ERR Multiple condition flags specified")
+        else:
+            condition = args[at]
+        at += 1
+    if not fields:
+        raise CommandError(MISSING_FIELDS)
+    return condition, fields
 
 
 def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:

@@ -12,19 +12,18 @@ from shoal.node.commands.hash.options import (
     EXPIRATION_OR_KEEPTTL,
     EXPIRATION_OR_PERSIST,
     FIELDS,
+    MISSING_FIELDS,
+    REPEATED_FIELDS,
     TIME_WORDS,
+    counted_fields,
     fields_of,
     parse_expiry_option,
 )
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
-from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
 from shoal.node.resp.replies import CommandError, Reply, quoted
 from shoal.support.lazy_dataclasses import dataclass
-
-_WRONG_NUMBER = "ERR wrong number of arguments for 'hsetex' command"
-_MAX_FIELDS = (1 << 31) - 1
 
 
 @command(
@@ -40,13 +39,9 @@ _MAX_FIELDS = (1 << 31) - 1
 )
 def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.change_hash(key, args)
-    option = args[0].upper()
-    at_ms, skip = None, 0
-    if option in TIME_WORDS:
-        at_ms, skip = parse_expiry_option(option, args[1], call.now_ms, "hgetex"), 2
-    elif option == b"PERSIST":
-        skip = 1
-    fields = fields_of(args[skip:])
+    request = _parse_request("hgetex", args, call.now_ms)
+    fields = request.words
+    at_ms = request.at_ms
     if value is None:
         return [None] * len(fields)
     if at_ms is not None and has_passed(call, at_ms):
@@ -57,7 +52,7 @@ def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
             value.expiring().expiries.set(field, at_ms)
         expiries_changed(call, key, value, "hexpire", len(found), found)
         call.propagate(b"HPEXPIREAT", key, b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *fields)
-    elif option == b"PERSIST" and (found := _persist(value, fields)):
+    elif request.expiration == b"PERSIST" and (found := _persist(value, fields)):
         expiries_changed(call, key, value, "hpersist", len(found), found)
         call.propagate(b"HPERSIST", key, b"FIELDS", b"%d" % len(fields), *fields)
     return replies
@@ -98,18 +93,6 @@ def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
     return _get_and_delete(call, key, value, fields)
 
 
-@dataclass(slots=True)
-class _HsetexRequest:
-    pairs: Sequence[bytes] = ()
-    at_ms: int | None = None
-    keeps_ttl: bool = False
-    condition: bytes = b""
-
-    @property
-    def fields(self) -> Sequence[bytes]:
-        return self.pairs[::2]
-
-
 @command(
     "HSETEX",
     arity=-6,
@@ -132,9 +115,11 @@ class _HsetexRequest:
     ),
 )
 def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
-    request = _parse_hsetex(args, call.now_ms)
+    request = _parse_request("hsetex", args, call.now_ms)
     value = call.db.change_hash(key, args)
-    fields, at_ms = request.fields, request.at_ms
+    pairs = request.words
+    fields = pairs[::2]
+    at_ms = request.at_ms
     if request.condition == b"FXX" and (value is None or not all(field in value for field in fields)):
         return 0
     if request.condition == b"FNX" and value is not None and any(field in value for field in fields):
@@ -142,15 +127,18 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
     if value is None:
         value = new_hash()
         call.db.set(key, value)
-    if request.keeps_ttl:
-        for field, content in zip(fields, request.pairs[1::2], strict=True):
+    if request.expiration == b"KEEPTTL":
+        for field, content in zip(fields, pairs[1::2], strict=True):
             value.replace(field, content)
     else:
-        value.put_pairs(request.pairs)
+        value.put_pairs(pairs)
     fields_changed(call, key, "hset", fields, len(fields))
     if at_ms is None:
         if not (isinstance(value, ExpiringHash) and value.expiries.at):
-            call.propagate(b"HSET", key, *request.pairs)  # for replicas that know no field TTLs
+            call.propagate(b"HSET", key, *pairs)  # for replicas that know no field TTLs
+        elif not request.ends_with_fields:  # older servers need FIELDS last
+            options = filter(None, (request.condition, request.expiration))
+            call.propagate(b"HSETEX", key, *options, b"FIELDS", b"%d" % len(fields), *pairs)
     elif has_passed(call, at_ms):
         for field in fields:
             value.discard(field)
@@ -159,44 +147,55 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
         for field in fields:
             value.expiring().expiries.set(field, at_ms)
         expiries_changed(call, key, value, "hexpire", 0, fields)
-        call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *request.pairs)
+        call.propagate(b"HSETEX", key, b"PXAT", b"%d" % at_ms, b"FIELDS", b"%d" % len(fields), *pairs)
     return 1
 
 
-def _parse_hsetex(args: Sequence[bytes], now_ms: int) -> _HsetexRequest:
-    request = _HsetexRequest()
-    rest = iter(enumerate(args))
-    for position, arg in rest:
-        name = arg.upper()
-        if name == b"FIELDS":
-            request.pairs = _pairs(args[position + 1 :])
-            return request
-        if name in (b"FNX", b"FXX"):
+@dataclass(slots=True)
+class _Request:
+    words: Sequence[bytes] = ()
+    """The fields, in HSETEX each with its value."""
+    ends_with_fields: bool = True
+    expiration: bytes = b""
+    """The keyword of the option that decides about the fields' TTLs."""
+    at_ms: int | None = None
+    condition: bytes = b""
+
+
+def _parse_request(name: str, args: Sequence[bytes], now_ms: int) -> _Request:
+    """Parse the options and the FIELDS list of HGETEX or HSETEX, in any order."""
+    has_values = name == "hsetex"
+    timeless = b"KEEPTTL" if has_values else b"PERSIST"
+    request = _Request()
+    at = 0
+    while at < len(args):
+        word = args[at].upper()
+        if word == b"FIELDS":
+            if request.words:
+                raise CommandError(REPEATED_FIELDS)
+            if at + 1 == len(args):
+                raise CommandError(f"ERR wrong number of arguments for '{name}' command")
+            request.words = counted_fields(args, at + 1, 1 + has_values, "ERR invalid number of fields")
+            at += 1 + len(request.words)
+            request.ends_with_fields = at == len(args) - 1
+        elif has_values and word in (b"FNX", b"FXX"):
             if request.condition:
                 raise CommandError("ERR Only one of FXX or FNX arguments can be specified")
-            request.condition = name
-        elif name in TIME_WORDS or name == b"KEEPTTL":
-            if request.at_ms is not None or request.keeps_ttl:
-                raise CommandError("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified")
-            if name == b"KEEPTTL":
-                request.keeps_ttl = True
-            else:
-                digits = next(rest, (0, None))[1]
-                if digits is None:
+            request.condition = word
+        elif word in TIME_WORDS or word == timeless:
+            if request.expiration:
+                raise CommandError(
+                    b"ERR Only one of EX, PX, EXAT, PXAT or %b arguments can be specified" % timeless
+                )
+            request.expiration = word
+            if word != timeless:
+                at += 1
+                if at == len(args):
                     raise CommandError("ERR missing expire time")
-                request.at_ms = parse_expiry_option(name, digits, now_ms, "hsetex")
+                request.at_ms = parse_expiry_option(word, args[at], now_ms, name)
         else:
-            raise CommandError(b"ERR unknown argument: " + quoted(arg))
-    raise CommandError("ERR missing FIELDS argument")
-
-
-def _pairs(args: Sequence[bytes]) -> Sequence[bytes]:
-    """Parse the trailing `numfields field value [field value …]`."""
-    if len(args) < 3:
-        raise CommandError(_WRONG_NUMBER)
-    number = parse_integer(args[0])
-    if number is None or not 1 <= number <= _MAX_FIELDS:
-        raise CommandError("ERR invalid number of fields")
-    if 2 * number != len(args) - 1:
-        raise CommandError(_WRONG_NUMBER)
-    return args[1:]
+            raise CommandError(b"ERR unknown argument: " + quoted(args[at]))
+        at += 1
+    if not request.words:
+        raise CommandError(MISSING_FIELDS)
+    return request

@@ -12,6 +12,9 @@ LATEST_MS = (1 << 46) - 1
 """The latest expiry of a field. Redis reserves the upper bits."""
 
 NOT_POSITIVE = "ERR Number of fields must be a positive integer"
+REPEATED_FIELDS = "ERR FIELDS keyword specified multiple times"
+MISSING_FIELDS = "ERR missing FIELDS argument"
+_MAX_FIELDS = (1 << 31) - 1
 
 FIELDS = block("fields", Arg("numfields", "integer"), Arg("field", multiple=True), token="FIELDS")
 _TIMES = (
@@ -27,16 +30,27 @@ TIME_WORDS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"P
 """For each option: milliseconds per unit, and whether it is relative to now."""
 
 
-def fields_of(words: Sequence[bytes], *, not_positive: str = NOT_POSITIVE) -> Sequence[bytes]:
+def fields_of(words: Sequence[bytes]) -> Sequence[bytes]:
     """Parse the trailing `FIELDS numfields field [field …]`."""
     if len(words) < 2 or words[0].upper() != b"FIELDS":
         raise CommandError("ERR Mandatory argument FIELDS is missing or not at the right position")
     number = parse_integer(words[1])
     if number is None or number < 1:
-        raise CommandError(not_positive)
+        raise CommandError(NOT_POSITIVE)
     if number != len(words) - 2:
         raise CommandError("ERR The `numfields` parameter must match the number of arguments")
     return words[2:]
+
+
+def counted_fields(words: Sequence[bytes], at: int, words_per_field: int, bad_count: str) -> Sequence[bytes]:
+    """Return the words that the `numfields` at this position announces. Options may follow them."""
+    count = parse_integer(words[at])
+    if count is None or not 1 <= count <= _MAX_FIELDS:
+        raise CommandError(bad_count)
+    end = at + 1 + count * words_per_field
+    if end > len(words):
+        raise CommandError("ERR wrong number of arguments")
+    return words[at + 1 : end]
 
 
 def parse_expiry(digits: bytes, unit_ms: int, base_ms: int, command: str) -> int:

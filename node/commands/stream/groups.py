@@ -61,6 +61,7 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
     else:
         stream.groups[name] = ConsumerGroup(start, options.entries_read)
         call.db.changed_unwatched(key, "xgroup-create")
+    _cap_entries_read(call, stream, stream.groups[name], b"CREATE", key, name, last_id, b"MKSTREAM")
     return OK
 
 
@@ -82,6 +83,7 @@ def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *args: byt
     group = _existing_group(stream, key, name)
     group.last_id = stream.last_id if last_id == b"$" else parse_id(last_id)
     group.entries_read = options.entries_read
+    _cap_entries_read(call, stream, group, b"SETID", key, name, last_id)
     call.db.changed_unwatched(key, "xgroup-setid")
     return OK
 
@@ -150,6 +152,16 @@ class _Options:
 
     make_stream = False
     entries_read: int | None = None
+
+
+def _cap_entries_read(call: Call, stream: Stream, group: ConsumerGroup, *command: bytes) -> None:
+    """Lower ENTRIESREAD to the number of entries that were ever added, so that the lag is not negative.
+
+    Replicas get the `command` with the result. They take any number, to stay equal to an older primary.
+    """
+    if (group.entries_read or 0) > stream.entries_added and not call.is_replaying:
+        group.entries_read = stream.entries_added
+        call.propagate(b"XGROUP", *command, b"ENTRIESREAD", b"%d" % stream.entries_added)
 
 
 def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:

@@ -62,11 +62,8 @@ def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
         b"max-deleted-entry-id": format_id(stream.max_deleted_id),
         b"entries-added": as_int64(stream.entries_added),
         b"recorded-first-entry-id": format_id(stream.first_id),
+        **_producer_fields(call, stream),
     }
-    # Some clients count the fields or refuse unknown ones, so other streams keep the reply of Redis 8.0.
-    is_newer = stream.producers is not None or (count is not None and _has_released(stream))
-    if is_newer:
-        info |= _producer_fields(call, stream)
     if count is None:
         info[b"groups"] = len(stream.groups)
         info[b"first-entry"] = next(iter(format_entries(stream.read(0, count=1))), None)
@@ -75,13 +72,9 @@ def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
         limit = count or None
         info[b"entries"] = format_entries(stream.read(0, count=limit))
         info[b"groups"] = [
-            _full_group(stream, name, group, limit, is_newer) for name, group in sorted(stream.groups.items())
+            _full_group(stream, name, group, limit) for name, group in sorted(stream.groups.items())
         ]
     return info
-
-
-def _has_released(stream: Stream) -> bool:
-    return any(group.has_released for group in stream.groups.values())
 
 
 def _producer_fields(call: Call, stream: Stream) -> dict[bytes, Reply]:
@@ -108,9 +101,7 @@ def _parse_full(args: tuple[bytes, ...]) -> int:
     return DEFAULT_FULL_COUNT if count < 0 else count
 
 
-def _full_group(
-    stream: Stream, name: bytes, group: ConsumerGroup, count: int | None, is_newer: bool
-) -> Reply:
+def _full_group(stream: Stream, name: bytes, group: ConsumerGroup, count: int | None) -> Reply:
     pending: list[Reply] = [
         [format_id(entry_id), entry.consumer.name, entry.delivered_ms, entry.deliveries]
         for entry_id, entry in islice(group.pending.items(), count)
@@ -121,7 +112,7 @@ def _full_group(
         b"entries-read": group.entries_read,
         b"lag": stream.lag(group),
         b"pel-count": len(group.pending),
-        **({b"nacked-count": group.released} if is_newer else {}),
+        b"nacked-count": group.released,
         b"pending": pending,
         b"consumers": [_full_consumer(consumer, count) for consumer in group.by_name()],
     }

@@ -154,6 +154,8 @@ def _unknown_command(argv: Arguments) -> bytes:
             break
         shown += _quoted(argument, _MAX_QUOTED_LENGTH - len(shown)) + b" "
     name = _quoted(argv[0], _MAX_QUOTED_LENGTH)
+    if not shown:
+        return b"ERR unknown command %b" % name
     return b"ERR unknown command %b, with args beginning with: %b" % (name, shown)
 
 

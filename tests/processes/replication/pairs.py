@@ -104,13 +104,17 @@ def stream_facts(info: dict[bytes, object]) -> dict[bytes, object]:
 
     A group's `entries-read` is omitted too, because Redis 7.0 does not propagate it.
     """
-    facts = {name: fact for name, fact in info.items() if name not in _NOT_REPLICATED}
+    facts = {name: fact for name, fact in info.items() if name not in _NOT_REPLICATED | _NEWER_FIELDS}
     for nested in (b"groups", b"consumers"):
         if isinstance(found := facts.get(nested), list):
             facts[nested] = [stream_facts(one) for one in found]
     return facts
 
 
+_NEWER_FIELDS = frozenset(
+    b"idmp-duration idmp-maxsize pids-tracked iids-tracked iids-added iids-duplicates nacked-count".split()
+)
+"""Older servers do not report these."""
 _NOT_REPLICATED = frozenset(
     {b"radix-tree-keys", b"radix-tree-nodes", b"entries-read", b"lag", b"seen-time", b"active-time"}
 )

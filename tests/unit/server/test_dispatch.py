@@ -32,9 +32,9 @@ def client(world):
 @pytest.mark.parametrize(
     ("argv", "error"),
     [
-        (("NOSUCH",), "ERR unknown command 'NOSUCH', with args beginning with: "),
+        (("NOSUCH",), "ERR unknown command 'NOSUCH'"),
         (("NOSUCH", "a", "b"), "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' "),
-        (("N" * 200,), f"ERR unknown command '{'N' * 128}', with args beginning with: "),
+        (("N" * 200,), f"ERR unknown command '{'N' * 128}'"),
         (("NOSUCH", "a" * 200), f"ERR unknown command 'NOSUCH', with args beginning with: '{'a' * 128}' "),
         (("GET",), "ERR wrong number of arguments for 'get' command"),
         (("get", "a", "b"), "ERR wrong number of arguments for 'get' command"),

@@ -147,6 +147,7 @@ def test_field_commands_are_propagated_as_in_redis(world: World, propagated: lis
         "HSETEX h EX 100 FIELDS 2 a 5 e 6": [f"HSETEX h PXAT {NOW_MS + 100_000} FIELDS 2 a 5 e 6"],
         "HSETEX h FNX EX 100 FIELDS 1 a 6": [],
         "HSETEX h KEEPTTL FIELDS 1 a 6": ["HSETEX h KEEPTTL FIELDS 1 a 6"],
+        "HSETEX h FIELDS 1 a 6 KEEPTTL": ["HSETEX h KEEPTTL FIELDS 1 a 6"],
         "HSETEX h PXAT 1 FIELDS 1 e 6": ["HDEL h e"],
         "HSETEX h2 PXAT 1 FIELDS 1 e 6": ["HDEL h2 e"],
         "HGETDEL h FIELDS 2 a zz": ["HDEL h a zz"],

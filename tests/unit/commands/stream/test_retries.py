@@ -140,9 +140,9 @@ def test_only_a_stream_with_such_state_needs_the_form_of_redis_8_8():
 
     node, old, new = Node(1), (19, 10, b"REDIS0010"), (27, 14, b"REDIS0014")
     node("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    assert (forms(), len(node("XINFO", "STREAM", "s"))) == (old, 10)
+    assert forms() == old
     entry_id = add(node, "m")
-    assert (forms(), len(node("XINFO", "STREAM", "s"))) == (new, 16)
+    assert forms() == new
     pass_time(node, 100_000)
     node("XREADGROUP", "GROUP", "g", "ann", "STREAMS", "s", ">")
     assert forms() == old

@@ -158,6 +158,20 @@ def test_memory_usage_grows_with_entries_and_pending_entries(client: Client) -> 
     assert sizes[2] > sizes[1] + 2000 * 100
 
 
+def test_a_group_cannot_have_read_more_entries_than_were_added(client: Client) -> None:
+    client("XADD s 1 f 1")
+    client("XADD s 2 f 1")
+    for subcommand in ("CREATE", "SETID"):
+        client(f"XGROUP {subcommand} s g 2 ENTRIESREAD 5")
+        (group,) = client("XINFO GROUPS s")
+        assert (group[b"entries-read"], group[b"lag"]) == (2, 0)
+
+
+def test_an_ordinary_stream_reports_the_default_limits_of_producers(client: Client) -> None:
+    client("XADD s 1 f 1")
+    assert client("XINFO STREAM s")[b"idmp-duration"] == 100
+
+
 def test_a_copy_keeps_the_seen_and_active_times_of_consumers(client: Client) -> None:
     client("XADD s 1 f 1")
     client("XGROUP CREATE s g 0")

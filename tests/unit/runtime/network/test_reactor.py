@@ -95,7 +95,7 @@ async def receive_exactly(stream: trio.SocketStream, size: int) -> bytes:
 async def test_a_client_is_answered_in_order(connect: Connect) -> None:
     client = connect()
     await client.send_all(b"SET k v\r\nGET k\r\nINCR n\r\nnonsense\r\n")
-    expected = b"+OK\r\n$1\r\nv\r\n:1\r\n-ERR unknown command 'nonsense', with args beginning with: \r\n"
+    expected = b"+OK\r\n$1\r\nv\r\n:1\r\n-ERR unknown command 'nonsense'\r\n"
     assert await receive_exactly(client, len(expected)) == expected
 
 
