@@ -131,7 +131,7 @@ def _expire_fields(
 
 def _condition_and_fields(args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
     """Parse `[NX | XX | GT | LT]` and the FIELDS list, in either order."""
-    condition = b""
+    conditions = []
     fields: Sequence[bytes] = ()
     at = 0
     while at < len(args):
@@ -143,16 +143,16 @@ def _condition_and_fields(args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]
                 raise CommandError("ERR FIELDS requires at least numfields and one field argument")
             fields = counted_fields(args, at + 1, 1, "ERR Parameter `numFields` should be greater than 0")
             at += 1 + len(fields)
-        elif word not in _CONDITIONS:
-            raise CommandError(b"ERR unknown argument: " + quoted(args[at]))
-        elif condition.upper() not in (b"", word):
-            raise CommandError("ERR Multiple condition flags specified")
+        elif word in _CONDITIONS:
+            conditions.append(args[at])
         else:
-            condition = args[at]
+            raise CommandError(b"ERR unknown argument: " + quoted(args[at]))
         at += 1
     if not fields:
         raise CommandError(MISSING_FIELDS)
-    return condition, fields
+    if len(set(map(bytes.upper, conditions))) > 1:
+        raise CommandError("ERR Multiple condition flags specified")
+    return conditions[0] if conditions else b"", fields
 
 
 def _allows(condition: bytes, old_ms: int | None, new_ms: int) -> bool:

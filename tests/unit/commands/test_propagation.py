@@ -67,7 +67,7 @@ READ = [*GROUP, "XREADGROUP GROUP g c STREAMS s >"]
 CASES = [
     ([], "SET k v", ["SET k v"]),
     ([], "SET k v EX 10", [f"SET k v PXAT {NOW + 10_000}"]),
-    ([], "SET k v GET NX PX 10", [f"SET k v PXAT {NOW + 10}"]),
+    ([], "SET k v GET NX PX 100000", [f"SET k v PXAT {NOW + 100_000}"]),
     (["SET k w"], "SET k v GET", ["SET k v"]),
     (["SET k w"], "SET k v KEEPTTL", ["SET k v KEEPTTL"]),
     (["SET k w"], "SET k v NX", []),
@@ -149,8 +149,6 @@ CASES = [
         "XCLAIM s g d 0 5-1 7-7 LASTID 8-8 RETRYCOUNT 7",
         [f"XCLAIM s g d 0 5-1 TIME {NOW} RETRYCOUNT 7 FORCE JUSTID LASTID 8-8"],
     ),
-    (READ, "XGROUP SETID s g 0 ENTRIESREAD 5", ["XGROUP SETID s g 0 ENTRIESREAD 2"]),
-    (READ, "XGROUP CREATE s h 0 ENTRIESREAD 5", ["XGROUP CREATE s h 0 MKSTREAM ENTRIESREAD 2"]),
     (READ, "XCLAIM s g c 0 7-7 LASTID 8-8", ["XGROUP SETID s g 8-8 ENTRIESREAD 2"]),
     (
         [*READ, "XDEL s 5-1"],
@@ -164,6 +162,8 @@ CASES = [
 
 
 NEWER_CASES = [
+    (READ, "XGROUP SETID s g 0 ENTRIESREAD 5", ["XGROUP SETID s g 0 ENTRIESREAD 2"]),
+    (READ, "XGROUP CREATE s h 0 ENTRIESREAD 5", ["XGROUP CREATE s h 0 MKSTREAM ENTRIESREAD 2"]),
     (["SET k w"], "SET k v IFEQ w", ["SET k v"]),
     (["SET k w"], "SET k v IFNE x PX 10 GET", [f"SET k v PXAT {NOW + 10}"]),
     (["SET k w"], "SET k v KEEPTTL IFDNE 0000000000000000", ["SET k v KEEPTTL"]),
