@@ -96,12 +96,13 @@ def check_growth(
     if not routes:
         return
     depth = len(routes[0]) if len(routes) == 1 else max(map(len, routes))
-    room = (MAX_STORED_DEPTH if call.is_replaying else MAX_DEPTH) - depth
+    is_replaying = call.keyspace.is_replaying
+    room = (MAX_STORED_DEPTH if is_replaying else MAX_DEPTH) - depth
     if len(value) > 2 * room and value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
         raise CommandError(TOO_DEEP)
-    if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not call.is_replaying:
+    if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not is_replaying:
         raise CommandError(TOO_LARGE)
-    if (copies := len(routes) - 1) and not call.is_replaying:
+    if (copies := len(routes) - 1) and not is_replaying:
         size = copies * len(value)
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)

@@ -109,11 +109,14 @@ class _Sought:
     def _position(self, run: Node) -> int | None:
         if self._spellings:
             padded = b",%b," % run if isinstance(run, bytes) else b""
-            if not (seen := [each for each in self._spellings if padded.find(b",%b," % each) >= 0]):
-                return None
-            texts = text_loops.split(padded, 1, len(padded) - 1)
-            self._spend(len(texts))
-            return min([texts.index(each) for each in seen if each in texts], default=None)
+            first = None
+            for spelling in self._spellings:
+                if padded.find(b",%b," % spelling) >= 0:
+                    texts = text_loops.split(padded, 1, len(padded) - 1)[:first]
+                    self._spend(len(texts))
+                    if spelling in texts:
+                        first = texts.index(spelling)
+            return first
         self._spend(len(run) // 2)
         values = as_values(run := bytes(run))
         if self._value in values:  # Python also takes 1 for 1.0 and for true
@@ -162,11 +165,14 @@ def _insert(
     values = [value_of(call, text) for text in texts]
     document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
-    targets = [route for route, node in matches if kind_of(node) == ARRAY]
+    targets = []
+    for route, node in matches:
+        if kind_of(node) == ARRAY:
+            if index and abs(index) > count_of(node):
+                raise CommandError("ERR index out of bounds")
+            targets.append(route)
     if path.is_legacy and not targets:
         raise no_such_path(path.written if index is None else path.text, NOT_AN_ARRAY)
-    if index and any(kind_of(node) == ARRAY and abs(index) > count_of(node) for _, node in matches):
-        raise CommandError("ERR index out of bounds")
     check_growth(call, document, targets, b"[%b]" % b",".join(values), work=PYTHON_STEP * (len(values) - 1))
 
     def insert(array: Node) -> tuple[Node, int]:
@@ -197,7 +203,9 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
         raise CommandError("Legacy paths are supported only with FORMAT STRINGS")
     document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
-    has_elements = any(len(node) > 2 for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY))
+    has_elements = False
+    for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY):
+        has_elements |= len(node) > len(b"[]")
 
     def pop(array: Node) -> tuple[Node, Reply]:
         at = _clamped(index, count_of(array))

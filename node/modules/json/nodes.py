@@ -58,7 +58,7 @@ class Branch:
         """The memory of the children."""
 
     def __len__(self) -> int:
-        return max(self._length + 1, 2)
+        return self._length + 1 if self._length else 2
 
     def __bytes__(self) -> bytes:
         if self._length < 64 * PIECE_BYTES:
@@ -480,11 +480,21 @@ def follow(node: Node, route: Route) -> Node | None:
     if type(node) is bytes and len(node) < PIECE_BYTES:
         return text_loops.part(node, 0, route, 0) if route else node
     at = skipped = 0
-    while not isinstance(node, bytes) and at < len(route):
-        if (place := node.locate(route[at])) is None:
+    for step in route:
+        if isinstance(node, bytes):
+            break
+        if isinstance(node, Object):
+            if not isinstance(step, bytes) or step not in node.members:
+                return None
+            node = node.members[step]
+            if at + 1 == len(route):
+                return node
+        elif (place := node.locate(step)) is None:
             return None
-        holder, key, skipped = place
-        node, at = holder[key], at + 1
+        else:
+            runs, run, skipped = place
+            node = runs[run]
+        at += 1
     if not (route and isinstance(node, bytes)):
         return node
     if len(node) >= PIECE_BYTES and node[0] == STRING:  # it shares its run with no other value
@@ -511,8 +521,9 @@ def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
     if piece is None or len(piece) >= PIECE_BYTES:
         return None
     holder[key] = piece
-    for branch in branches:
-        branch._grow(len(piece) - len(node))
+    if growth := len(piece) - len(node):
+        for branch in branches:
+            branch._grow(growth)
     return root
 
 

@@ -60,9 +60,7 @@ class PathBudget(Budget):
         "_unmeasured",
     )
 
-    def __init__(
-        self, size: int, *, factor: int = 1, extra: int = 0, error: str = limits.TOO_MUCH_WORK
-    ) -> None:
+    def __init__(self, size: int, factor: int = 1, extra: int = 0, error: str = limits.TOO_MUCH_WORK) -> None:
         Budget.__init__(self, size=limits.memory_for(factor * size), error=error)
         self._factor, self._steps, self._refusal = factor, 0, error
         self._paid_steps = self._paid_work = limits.FREE_WORK + extra
@@ -106,4 +104,4 @@ class ReplayBudget(PathBudget):
 
 
 def budget_for(size: int, is_replay: bool = False, *, factor: int = 1, extra: int = 0) -> PathBudget:
-    return (ReplayBudget if is_replay else PathBudget)(size, factor=factor, extra=extra)
+    return (ReplayBudget if is_replay else PathBudget)(size, factor, extra)

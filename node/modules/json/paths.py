@@ -194,7 +194,23 @@ def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -
     """`*`."""
     if batch.routes is None and len(batch.nodes) == 1 and kind_of(batch.nodes[0]) == ARRAY:
         return _elements(batch.nodes[0])  # the usual case
+    if batch.routes is None and not keeps_scalars:
+        return _children(batch.nodes, search)
     return _gathered(batch, search, children_in_parts, keeps_scalars)
+
+
+def _children(nodes: list[Node], search: Search) -> Iterator[Batch]:
+    """Yield the children of all nodes for a read. One loop takes many texts."""
+    at = 0
+    while at < len(nodes):
+        if isinstance(nodes[at], bytes):
+            found: list[Node] = []
+            at, containers = text_loops.add_children(nodes, at, found, BATCH_VALUES)
+            search.spend(PYTHON_STEP * containers)
+            yield Batch(found, None)
+        else:  # small batches between branches would cost more than the loop saves
+            yield from _gathered(Batch(nodes[at:], None), search, children_in_parts)
+            return
 
 
 def _elements(array: Node) -> Iterator[Batch]:
@@ -209,6 +225,8 @@ def _elements(array: Node) -> Iterator[Batch]:
 
 def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Batch]:
     """`..`: each value and all within it, parents first. Text without the `hint` cannot match later."""
+    if hint and len(batch.nodes) > 1:
+        batch = batch.only(text_loops.may_have_name(batch.nodes, hint, SCANNED_BYTES))
     found, waiting = batch.emptied(), [batch.matches()]
     while waiting:
         for route, node in waiting[-1]:
@@ -306,7 +324,8 @@ class Path:
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
-        budget, matches = budget or budget_for(len(root), is_replay), list[Match]()
+        budget = budget or budget_for(len(root), is_replay)
+        matches: list[Match] = []
         for batch in self._batches(Search(root, budget, is_replay), has_routes=True):
             texts = text_loops.text_bytes(batch.nodes)
             steps = sum(map(len, batch.routes or ()))

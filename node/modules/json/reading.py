@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
+from operator import attrgetter
 from typing import NamedTuple
 
 from shoal.node.modules.json.arguments import existing, no_such_path, read, wrong_arity, wrong_kind
@@ -51,6 +52,10 @@ _OPTIONS = frozenset({b"INDENT", b"NEWLINE", b"SPACE", b"FORMAT", b"NOESCAPE"})
 _CONVERTING = 6
 """The work for each byte that becomes the types of RESP."""
 _JOINED_AT_ONCE = 4096
+_FEW_PATHS = 4
+"""So many fixed paths cannot use up a budget, and so need none."""
+_ROUTE = attrgetter("route")
+_ARRAY_MARK, _OBJECT_MARK = Status(b"["), Status(b"{")
 _HELP = (b"MEMORY <key> [path] - reports memory usage", b"HELP                - this message")
 
 
@@ -104,6 +109,8 @@ def _text_at(path: Path, root: Node) -> bytes:
 
 
 def _as_list(matches: Sequence[Node]) -> bytes:
+    if len(matches) == 1:
+        return b"[%b]" % matches[0]
     _check_size(matches)
     if len(matches) <= _JOINED_AT_ONCE:
         return b"[%b]" % text_loops.joined(matches)
@@ -129,13 +136,14 @@ def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Rep
     document = read(call, key)
     if document is None:
         return None
-    is_expanded = call.protocol == 3 and layout.format != b"STRING"
-    if any(layout[:3]):
-        layout = layout._replace(
-            spacing=Budget(size=memory_for(4 * len(document.node)), error=TOO_MUCH_LAYOUT)
-        )
+    is_expanded = layout.format != b"STRING" and call.protocol == 3
+    if layout.indent or layout.newline or layout.space:
+        spacing = Budget(size=memory_for(4 * len(document.node)), error=TOO_MUCH_LAYOUT)
+        layout = Layout(layout.indent, layout.newline, layout.space, layout.format, spacing)
     if len(paths) == 1 and not is_expanded:
         return layout.text(_text_at(paths[0], document.node))
+    if len(paths) <= _FEW_PATHS and not is_expanded and None not in map(_ROUTE, paths):
+        return layout.text(_by_path(paths, document.node, None))
     budget = budget_for(len(document.node), extra=WORK_PER_PATH * len(paths))
     if is_expanded:
         each = [[] if path.error else _to_convert(path, document, budget) for path in paths]
@@ -143,7 +151,7 @@ def _get_with_options(call: Call, key: bytes, arguments: Sequence[bytes]) -> Rep
     return layout.text(_by_path(paths, document.node, budget))
 
 
-def _by_path(paths: Sequence[Path], root: Node, budget: PathBudget) -> bytes:
+def _by_path(paths: Sequence[Path], root: Node, budget: PathBudget | None) -> bytes:
     """Return an object with a member for each valid path."""
     found: dict[bytes, list[Node]] = {}
     is_legacy = True
@@ -188,8 +196,10 @@ def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], La
 def json_mget(call: Call, *arguments: bytes) -> Reply:
     path, values = path_of(arguments[-1]), map(call.db.read, arguments[:-1])
     documents = [value if type(value) is Document else None for value in values]
-    distinct = set(filter(None, documents))
-    budget = budget_for(sum([len(each.node) for each in distinct]), extra=WORK_PER_PATH * len(distinct))
+    budget = None
+    if path.route is None or len(documents) > _FEW_PATHS:
+        distinct = set(filter(None, documents))
+        budget = budget_for(sum([len(each.node) for each in distinct]), extra=WORK_PER_PATH * len(distinct))
     found = [None if each is None or path.error else path.select(each.node, budget) for each in documents]
     _check_size(chain.from_iterable(filter(None, found)))
     if path.is_legacy:
@@ -265,18 +275,21 @@ def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 
 def json_objkeys(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
     path, document = path_of(written), read(call, key)
+    if path.route is not None and not path.is_legacy:
+        return for_each(path, existing(document), OBJECT, _names)
     if not path.is_legacy:
         budget = budget_for(len(existing(document).node), factor=2)
-        return for_each(path, existing(document), OBJECT, partial(_names, budget), budget)
+        return for_each(path, existing(document), OBJECT, partial(_names, budget=budget), budget)
     if not (matches := _valid_matches(path, document)):
         return None
     if kind_of(matches[0]) != OBJECT:
         raise no_such_path(path.text, b"not an object")
-    return _names(Budget(), matches[0])
+    return _names(matches[0])
 
 
-def _names(budget: Budget, node: Node) -> Reply:
-    budget.spend(PYTHON_STEP * count_of(node))
+def _names(node: Node, budget: Budget | None = None) -> Reply:
+    if budget is not None:
+        budget.spend(PYTHON_STEP * count_of(node))
     return [string_of(name) for name in members_of(node)]
 
 
@@ -284,6 +297,8 @@ def json_resp(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) ->
     path, document = path_of(written), read(call, key)
     if document is None:
         return None
+    if path.route is not None:  # a document pays for one pass, so this needs no budget
+        return _first_or_each(path, path.select(document.node), _as_resp)
     return _first_or_each(path, _to_convert(path, document, budget_for(len(document.node))), _as_resp)
 
 
@@ -294,9 +309,9 @@ def _first_or_each(path: Path, matches: list[Node], answer: Callable[[Node], Rep
 def _as_resp(node: Node) -> Reply:
     kind = kind_of(node)
     if kind == ARRAY:
-        return [Status(b"["), *map(_as_resp, elements_of(node))]
+        return [_ARRAY_MARK, *map(_as_resp, elements_of(node))]
     if kind == OBJECT:
-        parts: list[Reply] = [Status(b"{")]
+        parts: list[Reply] = [_OBJECT_MARK]
         for name, member in members_of(node).items():
             parts += (string_of(name), _as_resp(member))
         return parts

@@ -134,7 +134,8 @@ def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if (suffix := value_of(call, text, "ERR "))[0] != STRING:
         raise wrong_kind(b"string", text)
     check_growth(call, document, [route for route, _ in targets], suffix)
-    added, lengths = text_loops.string_length(suffix), dict[Route, int]()
+    added = text_loops.string_length(suffix)
+    lengths: dict[Route, int] = {}
     results: list[int | None] = []
     for route, node in matches:
         if kind_of(node) == STRING:

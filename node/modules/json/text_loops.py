@@ -180,23 +180,75 @@ def object_text(members: dict[bytes, Any]) -> bytes:
     return b"".join(parts)
 
 
-def descend(text: bytes, hint: bytes, route: tuple[Any, ...], nodes: list[Any], routes: Any) -> None:
-    """Append a value and all within it, parents first. With a `hint`, only the containers that have it."""
-    is_object = text[0] == OPEN_OBJECT
-    is_container = is_object or text[0] == OPEN_ARRAY
-    if hint and not (is_container and text.find(hint) >= 0):
-        return
-    nodes.append(text)
-    if routes is not None:
-        routes.append(route)
-    at, index = 1, 0
-    while is_container and at < len(text) - 1:
-        start = next_value(text, at) if is_object else at
-        end = next_value(text, start)
-        if not hint or text[start] in (OPEN_ARRAY, OPEN_OBJECT):
-            inner = route if routes is None else (*route, piece(text, at, start - 1) if is_object else index)
-            descend(piece(text, start, end - 1), hint, inner, nodes, routes)
-        at, index = end, index + 1
+def descend(text: bytes, name: bytes, route: tuple[Any, ...], nodes: list[Any], routes: Any) -> None:
+    """Append a value and all within it, parents first. With a `name`, only the objects with that member."""
+    if text[0] not in (OPEN_ARRAY, OPEN_OBJECT):
+        if not name:  # a long string is not read
+            nodes.append(text)
+            if routes is not None:
+                routes.append(route)
+    elif has_name(text, name):
+        _descend_from(text, 0, name, list(route), nodes, routes)
+
+
+def _descend_from(
+    text: bytes, start: int, name: bytes, route: list[Any], nodes: list[Any], routes: Any
+) -> int:
+    """`descend` into the value at `start`, and return its end. Each byte is scanned once, however deep."""
+    place = len(nodes)
+    is_wanted = not name
+    is_object = text[start] == OPEN_OBJECT
+    if not is_object and text[start] != OPEN_ARRAY:
+        end = next_value(text, start) - 1
+    elif text[start + 1] in (CLOSE_ARRAY, CLOSE_OBJECT):
+        end = start + 2
+    else:
+        end = start + 1
+        index = 0
+        while index == 0 or text[end - 1] == COMMA:
+            child = next_value(text, end) if is_object else end
+            is_wanted = is_wanted or (is_object and text.startswith(name, end))
+            if routes is not None:
+                route.append(piece(text, end, child - 1) if is_object else index)
+            end = _descend_from(text, child, name, route, nodes, routes) + 1
+            if routes is not None:
+                route.pop()
+            index += 1
+    if is_wanted:
+        nodes.insert(place, piece(text, start, end))
+        if routes is not None:
+            routes.insert(place, tuple(route))
+    return end
+
+
+def has_name(text: bytes, name: bytes) -> bool:
+    """Whether a text contains a quoted name. JSON is full of quotes, so look for its first letter first."""
+    return not name or (name[1] in text and text.find(name) >= 0)
+
+
+def may_have_name(nodes: list[Any], name: bytes, limit: int) -> list[bool]:
+    """`has_name` for each text up to a length. True for all other nodes."""
+    return [type(node) is not bytes or len(node) > limit or has_name(node, name) for node in nodes]
+
+
+def add_children(nodes: list[Any], start: int, found: list[Any], limit: int) -> tuple[int, int]:
+    """Append the children of the texts from a position on, until a branch comes or `limit` are found.
+
+    Returns the next position, and the number of containers that were read.
+    """
+    containers = 0
+    while start < len(nodes) and len(found) < limit and type(nodes[start]) is bytes:
+        text = nodes[start]
+        start += 1
+        if text[0] not in (OPEN_ARRAY, OPEN_OBJECT):
+            continue
+        containers += 1
+        end = 1
+        while end < len(text) - 1:
+            child = next_value(text, end) if text[0] == OPEN_OBJECT else end
+            end = next_value(text, child)
+            found.append(piece(text, child, end - 1))
+    return start, containers
 
 
 def shift(numbers: "array[int]", start: int, amount: int) -> None:

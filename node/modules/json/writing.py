@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple
 
 from shoal.node.modules.json import narrow_floats
 from shoal.node.modules.json.arguments import (
@@ -50,7 +50,7 @@ from shoal.node.modules.json.nodes import (
 )
 from shoal.node.modules.json.path_budget import PathBudget, budget_for
 from shoal.node.modules.json.path_parser import path_of
-from shoal.node.modules.json.paths import Names, Path
+from shoal.node.modules.json.paths import Match, Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
 from shoal.node.modules.json.text import canonical, encode
 from shoal.plugin import OK, Call, CommandError, Reply
@@ -64,7 +64,8 @@ MERGING = 60
 """The work for a member of a patch."""
 
 
-class Places(NamedTuple):
+@dataclass(slots=True)
+class Places:
     """Where a value goes."""
 
     routes: list[Route]
@@ -183,7 +184,8 @@ def _places(
 ) -> Places:
     matches = path.find(document.node, call.is_replaying, budget)
     if matches and condition != b"NX":
-        return Places(outermost([route for route, _ in matches]), False, -len(matches[0][1]))
+        routes = outermost([route for route, _ in matches]) if path.route is None else [path.route]
+        return Places(routes, False, -len(matches[0][1]))
     if condition != b"XX" and not path.is_static:
         raise CommandError("Err wrong static path")
     if matches or condition == b"XX":
@@ -306,17 +308,26 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         call.db.delete(key)
         call.db.changed(key, "json.del")
         return 1
+    count = _delete_matches(document, path.find(document.node, call.is_replaying))
+    if count:
+        if len(document.node) == len(b"{}"):
+            _emptied(call, key)
+        call.db.changed(key, "json.del")
+    return count
+
+
+def _delete_matches(document: Document, matches: list[Match]) -> int:
+    """Delete the outermost matches below the root, and return their number."""
+    if len(matches) == 1 and (route := matches[0][0]) and isinstance(name := route[-1], bytes):
+        document.update(route[:-1], partial(without_member, name))
+        return 1
     by_parent: dict[Route, list[Step]] = {}
-    routes = outermost([route for route, _ in path.find(document.node, call.is_replaying) if route])
+    routes = outermost([route for route, _ in matches if route])
     for route in routes:
         by_parent.setdefault(route[:-1], []).append(route[-1])
     # Removing an element moves the later ones, so the routes that lead through arrays come first.
     for parent in sorted(by_parent, key=len, reverse=True):
         document.update(parent, partial(_without, by_parent[parent]))
-    if by_parent:
-        if len(document.node) == len(b"{}"):
-            _emptied(call, key)
-        call.db.changed(key, "json.del")
     return len(routes)
 
 

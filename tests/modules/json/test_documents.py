@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 import json
 import struct
 import tracemalloc
@@ -18,6 +19,7 @@ from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.module_encoding import encode_id
 from shoal.node.persistence.rdb_primitives import encode_length
 from shoal.node.resp.writer import encode_commands
+from shoal.plugin import IS_COMPILED
 from shoal.type_kit import check_type
 from shoal.type_kit.nodes import Node, rest_of
 from tests.differential.twin import Ours
@@ -447,6 +449,17 @@ def test_a_document_of_any_size_pays_for_one_pass(monkeypatch, command):
         server, "JSON.SET", "k", "$", compact({"a": numbers, "o": dict.fromkeys(numbers), "s": "x" * 200_000})
     )
     assert "ERR" not in str(ask(server, *f"JSON.{command}".split()))
+
+
+@pytest.mark.skipif(not IS_COMPILED, reason="counts the calls outside the compiled loops")
+@pytest.mark.parametrize("path", ["$..*..*..zz", "$..*..*..*.zz", "$..a..a..a.zz"])
+def test_a_refused_descent_calls_python_once_for_many_values(monkeypatch, path):
+    monkeypatch.setattr(limits, "FREE_WORK", 500_000)
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", "[" + ",".join(['{"a":' * 60 + "1" + "}" * 60] * 100) + "]")
+    with cProfile.Profile(builtins=False) as profile:
+        assert "too often" in str(ask(server, "JSON.GET", "k", path))
+    assert sum(entry.callcount for entry in profile.getstats()) < 10_000
 
 
 def test_a_replayed_write_has_no_limit_on_its_path(monkeypatch):

@@ -69,11 +69,22 @@ cpdef Py_ssize_t short_bytes(nodes, Py_ssize_t limit) except -2
 cpdef bytes object_text(dict members)
 
 
+cpdef void descend(bytes text, bytes name, tuple route, list nodes, list routes) except *
+
+
 @cython.locals(
-    is_object=bint, is_container=bint, at=Py_ssize_t, index=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t,
-    inner=tuple,
+    place=Py_ssize_t, is_wanted=bint, is_object=bint, end=Py_ssize_t, index=Py_ssize_t, child=Py_ssize_t,
 )
-cpdef void descend(bytes text, bytes hint, tuple route, list nodes, list routes) except *
+cdef Py_ssize_t _descend_from(
+    bytes text, Py_ssize_t start, bytes name, list route, list nodes, list routes
+) except -1
+
+cdef bint has_name(bytes text, bytes name) except -1
+cpdef list may_have_name(list nodes, bytes name, Py_ssize_t limit)
+
+
+@cython.locals(containers=Py_ssize_t, text=bytes, end=Py_ssize_t, child=Py_ssize_t)
+cpdef tuple add_children(list nodes, Py_ssize_t start, list found, Py_ssize_t limit)
 
 
 @cython.locals(view=Numbers, at=Py_ssize_t)
