@@ -75,7 +75,7 @@ HOT_MODULES = """
 # These run rarely, or spend their time in calls to Python.
 COLD_MODULES = """
     acceptor array_elements arrays block_timeouts class_attributes
-    keyspace_state library lua marking_loops meter stream_node_loops stream_producer_loops
+    keyspace_state library lua meter stream_node_loops stream_producer_loops
     stream_radix_tree table_values
 """
 PRELUDE = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"

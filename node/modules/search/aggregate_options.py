@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Container, Sequence
+from collections.abc import Container, Hashable, Sequence
+from copy import copy
+from dataclasses import replace
 from itertools import takewhile
-from random import Random
-from typing import cast
+from typing import Any, Self, cast
 
 from shoal.node.modules.search.aggregation.cursors import DEFAULT_COUNT
 from shoal.node.modules.search.aggregation.expressions import Expression, parse_expression
@@ -40,17 +41,18 @@ _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 
 
 class AggregateOptions(Options):
-    text: bytes
-    """The query."""
+    """Requests share these. `aggregate_plan.py` resolves a copy for each schema."""
+
     adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
     expands_json = False
     largest_limit = 0
     cursor: tuple[int, int] | None = None
     """The rows per read, and the milliseconds that it may be idle."""
 
-    def __init__(self, words: Sequence[bytes], rng: Random) -> None:
+    def __init__(self, *parts: Sequence[bytes]) -> None:
         super().__init__()
-        self._rng = rng
+        self.plans: dict[Hashable, Any] = {}
+        """The latest plans, by all else that they depend on."""
         self._size = Budget(work=MAX_TOKENS, error=f"The pipeline has more than {MAX_TOKENS} tokens")
         self.loads: dict[bytes, bytes] = {}
         """The path or field that gives each name."""
@@ -64,16 +66,25 @@ class AggregateOptions(Options):
         """Names that must come from the documents, with the error if they do not."""
         self.places: dict[bytes, int] = {}
         """A row has its fields in the order of their first mention, after those that the query gives."""
-        self._read_all(words)
+        for words in parts:
+            self._read_all(words)
         arranged = [stage for stage in self.stages if isinstance(stage, Arrange)]
         if arranged and arranged[-1].limit is None:
             arranged[-1].limit = DEFAULT_SORTED_ROWS
 
     def _read_all(self, arguments: Sequence[bytes]) -> None:
-        if not arguments:
-            raise CommandError("No query string provided")
-        self.text = arguments[0]
-        self.read(Words(arguments[1:]), _READERS, _SWITCHES)
+        self.read(Words(arguments), _READERS, _SWITCHES)
+
+    def copied(self) -> Self:
+        """Return a copy whose attributes, loads and stages may be changed."""
+        options = copy(self)
+        options.plans = {}
+        options.loads = self.loads.copy()
+        options.implied = self.implied.copy()
+        options.stages = [
+            replace(each) if isinstance(each, Arrange | Reveal) else each for each in self.stages
+        ]
+        return options
 
     def final_arrangements(self) -> list[Arrange]:
         """Return each SORTBY and LIMIT that no GROUPBY follows."""
@@ -197,7 +208,7 @@ class AggregateOptions(Options):
         self._add(Filter(self._expression(words.take("APPLY/FILTER"))))
 
     def read_group(self, words: Words) -> None:
-        stage = Group()
+        stage = Group([], {})
         for word in self._counted(words, "GROUPBY"):
             if not word.startswith(b"@"):
                 raise bad_arguments(
@@ -211,7 +222,7 @@ class AggregateOptions(Options):
             name = words.take("AS") if words.skip(b"AS") else generated.lower()
             if name in stage.reducers or name in stage.names:
                 raise CommandError(f"Property `{shown(name)}` specified more than once")
-            stage.reducers[name] = parse_reducer(kind, arguments, self._use_in_reducer, self._rng)
+            stage.reducers[name] = parse_reducer(kind, arguments, self._use_in_reducer)
         self._add(stage)
         self.places.clear()
         for name in (*stage.names, *stage.reducers):

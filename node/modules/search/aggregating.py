@@ -8,35 +8,32 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, replace
-from itertools import takewhile
-from typing import Any, ClassVar, NamedTuple, cast
+from typing import Any, ClassVar, cast
 
 import numpy as np
 
-from shoal.node.modules.search.aggregate_options import SCORE, AggregateOptions
+from shoal.node.modules.search.aggregate_options import AggregateOptions
+from shoal.node.modules.search.aggregate_plan import options_of, plan_for
 from shoal.node.modules.search.aggregation.batches import MAX_ROWS, Batch, Stream, column_size
 from shoal.node.modules.search.aggregation.cursors import QueryBudget
 from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
-from shoal.node.modules.search.aggregation.pipeline import Stage, run_stages, total_after
+from shoal.node.modules.search.aggregation.pipeline import Stage, instances, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
 from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
-from shoal.node.modules.search.declarations import MAX_AGGREGATE_MEMORY
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import QueryRequest, find_matches
 from shoal.node.modules.search.rows.loading import EVERYTHING, Loader
 from shoal.node.modules.search.rows.reading import Reader
-from shoal.node.modules.search.rows.row_limits import limit_aggregation
 from shoal.node.modules.search.schema.catalog import Catalog, entry_to_query, is_spread
 from shoal.node.modules.search.showing.expanding import check_expandable
 from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import shown
 from shoal.plugin import Answers, Call, CommandError
 
-ROW_SCORE = b"\0score"
-"""The column of WITHSCORES."""
 ALL_ROWS = 1 << 62
 STEP_UNITS = 2048
 KEYS_PER_ROUND = 4096
@@ -47,6 +44,10 @@ MIN_MEMORY = 16 << 20
 MIN_CURSOR_BATCH = 64
 
 
+Parsed = tuple[bytes, AggregateOptions, Mapping[bytes, bytes]]
+"""The query, the options and the parameters of a request."""
+
+
 @dataclass
 class Ask:
     """An item of the stream: the reply needs the shards. `answers` is None if this node has all documents."""
@@ -55,7 +56,8 @@ class Ask:
     answers: Answers | None = None
 
 
-class Found(NamedTuple):
+@dataclass(slots=True)
+class Found:
     ids: Ids
     given: dict[bytes, Any]
     """The columns that the query has computed."""
@@ -73,24 +75,21 @@ class Aggregation(QueryRequest):
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         """`words` are the query and the options."""
         began_ns, memory = call.clock_ns(), call.shared_data(Catalog).cursors.memory
-        memory.limit = _memory_limit(call)
         budget = QueryBudget(memory)
-        options = self.options = self._parse(call, words)
-        super().__init__(call, name, options.text, options, budget)
+        text, options, parameters = self._parse(call, words)
+        super().__init__(call, name, text, options, budget, parameters)
+        memory.limit = _memory_limit(call, self.max_bytes)
         if options.expands_json:
             check_expandable(call, self.definition)
         self.words, self.call = words, call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
-        self._provided = self.distance_names + [SCORE] * options.adds_scores
-        limit_aggregation(call, options)
-        options.resolve(self.definition, self._provided)
-        by_row = takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages)
-        self.leading = [] if self._is_ranked else list(by_row)
-        self._others = options.stages[len(self.leading) :]
-        self._next = None if self._is_ranked or not self._others else self._others[0]
-        is_gathered = isinstance(self._next, Group) or (isinstance(self._next, Arrange) and self._next.keys)
-        self._is_paged = options.cursor is not None and not (self._is_ranked or is_gathered)
-        """Whether a page needs only a part of the matches."""
+        is_ranked = self._is_ranked
+        plan = self._plan = plan_for(call, options, self.definition, self.distance_names, is_ranked)
+        self.options = plan.options
+        self.stages = instances(plan.options.stages, call.rng)
+        self.leading = self.stages[: plan.leading_count]
+        self._others = self.stages[plan.leading_count :]
+        self._next = None if is_ranked or not self._others else self._others[0]
         self._reader: Reader | None = None
         self._rounds_left: deque[list[bytes]] = deque()
         """The keys for each."""
@@ -101,8 +100,11 @@ class Aggregation(QueryRequest):
         self.shard_profiles: list[dict[bytes, Any]] = []
         self.parsing_ns = self.spent_ns = call.clock_ns() - began_ns
 
-    def _parse(self, call: Call, words: Sequence[bytes]) -> AggregateOptions:
-        return AggregateOptions(words, call.rng)
+    def _parse(self, call: Call, words: Sequence[bytes]) -> Parsed:
+        if not words:
+            raise CommandError("No query string provided")
+        options, parameters = options_of(tuple(words[1:]))
+        return words[0], options, parameters
 
     @property
     def _is_ranked(self) -> bool:
@@ -115,7 +117,7 @@ class Aggregation(QueryRequest):
 
     @property
     def total(self) -> int:
-        return total_after(self.options.stages, self.found)
+        return total_after(self.stages, self.found)
 
     def profile(self) -> dict[bytes, Any]:
         times = {b"Total profile time": self.spent_ns / 1e6, b"Parsing time": self.parsing_ns / 1e6}
@@ -132,13 +134,14 @@ class Aggregation(QueryRequest):
     def pull(self, stream: Stream) -> Generator[None, None, Any]:
         """Return the next item that is not a pause. Only the query's own steps count for its timeout."""
         call, budget, timeout_ns = self.call, self.budget, self.timeout_ms * 1_000_000
-        if not call.can_wait:
+        can_wait = call.can_wait
+        if not can_wait:
             self.limit_time(call, timeout_ns)
         units = 4 * STEP_UNITS  # a small query has no pause
         while True:
             self._check_index()
             began_ns, pause_at = call.clock_ns(), budget.work + units
-            if call.can_wait:
+            if can_wait:
                 self.limit_time(call, timeout_ns and max(timeout_ns - self.spent_ns, 1))
             while (item := next(stream)) is None and budget.work < pause_at:
                 pass
@@ -177,12 +180,12 @@ class Aggregation(QueryRequest):
         """Yield the rows of one round. The matching happens before the first pause."""
         options, reader = self.options, self._start_reading()
         reader.most_work = self.budget.work + units
-        loader = Loader(self, options)
+        loader = Loader(self, options, reader.index, self._plan.feeds_groups)
         first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
         most = MAX_ROWS
         if first is not None and not first.keys and first.wanted is not None:
             most = max(first.wanted, 1)
-        if self._is_paged:
+        if self._plan.is_paged:
             most = min(most, max(self.page_size + 1, MIN_CURSOR_BATCH))
         yield from reader.rows(loader, oldest_first=oldest_first and not self.nearest, most=most, first=first)
         set_aside += reader.finish()
@@ -190,9 +193,10 @@ class Aggregation(QueryRequest):
 
     def _find(self) -> Found:
         options = self.options
-        score_names = [SCORE] * options.adds_scores + [ROW_SCORE] * options.with_scores
+        score_names = self._plan.score_names
         matches = find_matches(self.call, self, options, bool(score_names), keeps_invisible=True)
-        index, ids, given = matches.index, matches.ids, dict[bytes, Any](matches.distances)
+        index, ids = matches.index, matches.ids
+        given: dict[bytes, Any] = matches.distances
         for name in score_names:
             given[name] = np.broadcast_to(matches.scores, len(ids))
         if self.nearest is not None:
@@ -201,11 +205,14 @@ class Aggregation(QueryRequest):
         return Found(ids, given, matches.visibility)
 
     def _start_reading(self) -> Reader:
-        (ids, given, visibility), index = self._find(), self.db.index_of(self.entry)
-        self.budget.spend(len(self.options.in_keys or ()))
-        self.first_key = index.keys[ids[0]] if len(ids) else b""
-        reader = Reader(index, ids, visibility, self.budget)
-        for name, numbers in given.items():
+        found = self._find()
+        ids = found.ids
+        index = self.db.index_of(self.entry)
+        if self.options.in_keys:
+            self.budget.spend(len(self.options.in_keys))
+        self.first_key = index.keys[ids.item(0)] if len(ids) else b""
+        reader = Reader(index, ids, found.visibility, self.budget)
+        for name, numbers in found.given.items():
             reader.give(name, numbers)
         index.readers.append(reader.changed)
         self._reader = reader
@@ -213,16 +220,14 @@ class Aggregation(QueryRequest):
 
     @property
     def _needs_order(self) -> bool:
-        if isinstance(self._next, Group):
-            return self._next.needs_order
-        return not (isinstance(self._next, Arrange) and self._next.keys)
+        return self._plan.needs_order
 
     def shard_rows(self, set_aside: list[bytes]) -> Stream:
         """Yield what this shard sends to the node that was asked."""
         stage = self._next
         is_cut = isinstance(stage, Arrange) and stage.limit is not None
-        oldest_first = self._is_paged or (is_cut and self._needs_order)
-        units = ROUND_UNITS if self._is_paged else math.inf
+        oldest_first = self._plan.is_paged or (is_cut and self._needs_order)
+        units = ROUND_UNITS if self._plan.is_paged else math.inf
         rows = self.own_rows(set_aside, oldest_first=oldest_first, units=units)
         rows = self.through(self.leading, rows)
         if isinstance(stage, Arrange) and is_cut:
@@ -251,19 +256,22 @@ class Aggregation(QueryRequest):
             if is_spread(self.call):
                 yield ask
             if ask.answers is None:
-                rows = self.own_rows(set_aside := list[bytes](), oldest_first=self._needs_order)
+                set_aside: list[bytes] = []
+                rows = self.own_rows(set_aside, oldest_first=self._needs_order)
                 yield from self.through(self.leading, rows)
-                yield from self._plan_rounds(set_aside)
+                if set_aside:
+                    yield from self._plan_rounds(set_aside)
             else:
                 self.is_complete &= ask.answers.is_complete
                 answers += (new := sorted(map(read_answer, ask.answers), key=lambda each: each.first_key))
                 ask.answers.clear()
                 for answer in new:
                     yield from self._plan_rounds(answer.set_aside if isinstance(answer, Answer) else [])
-            if answers and (self._is_paged or not self._rounds_left):
+            if answers and (self._plan.is_paged or not self._rounds_left):
                 yield from self._merged(answers)
             if not self._rounds_left:
                 return
+            self.options = copy(self.options)
             self.options.in_keys = keys = self._rounds_left.popleft()
             self.budget.release(column_size(cast(list[Value], keys)))
             ask = Ask((b"INKEYS", b"%d" % len(keys), *keys))
@@ -290,7 +298,7 @@ class Aggregation(QueryRequest):
     def _answered(self, answers: list[Answer | FormerAnswer]) -> Stream:
         options, are_subtotals = self.options, isinstance(self._next, Group) and self._next.has_subtotals
         names = [
-            *self._provided,
+            *self._plan.provided,
             *options.loads,
             *[EVERYTHING] * (options.loads_all and not options.is_grouped),
         ]
@@ -312,6 +320,6 @@ class Aggregation(QueryRequest):
             yield None
 
 
-def _memory_limit(call: Call) -> int:
-    limit, maxmemory = MAX_AGGREGATE_MEMORY(call), call.directive_values.get("maxmemory", 0)
+def _memory_limit(call: Call, limit: int) -> int:
+    maxmemory = call.directive_values.get("maxmemory", 0)
     return min(limit or 1 << 62, max(maxmemory, MIN_MEMORY)) if maxmemory else limit

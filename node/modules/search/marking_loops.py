@@ -22,11 +22,13 @@ def find_marks(
     terms: dict[bytes, int],
     stems: Mapping[bytes, bytes] | None,
     initials: bytes,
+    exact_gap: int,
 ) -> list[Mark]:
     """A word is marked if it, or its stem, is among the terms.
 
     `words` are all those of the text. Making them takes most of the time. Without them, even a stop word is
-    passed over if it begins with a letter or digit of ASCII that is not among the `initials`.
+    passed over if it begins with a letter or digit of ASCII that is not among the `initials`. That overstates
+    the gaps between marks, so the `exact_gap` words after each mark are never passed over.
     """
     data, size, is_letter, can_be_escaped = text, len(text), _IS_LETTER, _CAN_BE_ESCAPED
     table = _IS_ALPHANUMERIC[:]
@@ -34,6 +36,7 @@ def find_marks(
     for byte in initials:
         is_passed[byte] = is_passed[byte & 0xDF] = 0  # in both cases
     marks, at, count, position = [], 0, 0, 0
+    exact_until = 0
     while at < size:
         start = at
         while at < size:
@@ -46,14 +49,16 @@ def find_marks(
         if at > start:
             count += 1
             position += 1
-            if words is not None or not is_passed[data[start]]:
+            if words is not None or position <= exact_until or not is_passed[data[start]]:
                 word = _word_of(text[start:at]) if words is None else words[count - 1]
                 if word in stop_words:
                     position -= 1
                 elif word in terms:
                     marks.append((start, at, position, terms[word]))
+                    exact_until = position + exact_gap
                 elif stems is not None and (stem := stems[word]) in terms:
                     marks.append((start, at, position, terms[stem]))
+                    exact_until = position + exact_gap
         at += 1
     return marks
 

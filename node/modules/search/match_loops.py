@@ -187,6 +187,50 @@ def _is_before(number_at: array[float], serial_at: array[int], one: int, other: 
     return number == number
 
 
+# --- the columns of an aggregation -----------------------------------------------------------------
+
+
+def has_nan(numbers: Any) -> bool:
+    numbers = ascontiguousarray(numbers, _DOUBLE)
+    number_at = array_casts.doubles(numbers)
+    count = 0
+    for position in range(len(numbers)):
+        count += number_at[position] != number_at[position]
+    return count > 0
+
+
+def add_at(sums: Any, groups: Any, numbers: Any) -> None:
+    """Add each number to the sum of its group. One float stands for all numbers."""
+    stride = 0 if type(numbers) is float else 1
+    groups = ascontiguousarray(groups, _INTEGER)
+    numbers = ascontiguousarray(numbers, _DOUBLE)
+    sum_of = array_casts.doubles(sums)
+    group_at = array_casts.integers(groups)
+    number_at = array_casts.doubles(numbers)
+    _check_groups(group_at, len(groups), len(numbers if stride else groups), len(sums))
+    for position in range(len(groups)):
+        # Unlike numpy's scalars, floats overflow without a warning.
+        sum_of[group_at[position]] = float(sum_of[group_at[position]]) + float(number_at[position * stride])
+
+
+def lower_at(minimums: Any, groups: Any, ranks: Any) -> None:
+    """Lower the minimum of each group to the ranks of its rows."""
+    groups = ascontiguousarray(groups, _INTEGER)
+    ranks = ascontiguousarray(ranks, _INTEGER)
+    minimum_of = array_casts.integers(minimums)
+    group_at = array_casts.integers(groups)
+    rank_at = array_casts.integers(ranks)
+    _check_groups(group_at, len(groups), len(ranks), len(minimums))
+    for position in range(len(groups)):
+        minimum_of[group_at[position]] = min(minimum_of[group_at[position]], rank_at[position])
+
+
+def _check_groups(group_at: array[int], size: int, value_count: int, capacity: int) -> None:
+    for position in range(size):
+        if position >= value_count or not 0 <= group_at[position] < capacity:
+            raise IndexError
+
+
 # --- vectors of 32-bit floats ----------------------------------------------------------------------
 
 

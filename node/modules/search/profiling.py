@@ -121,7 +121,7 @@ class ProfiledAggregation(Aggregation):
 
     @property
     def stage_meters(self) -> list[Meter]:
-        return [self._meters[id(stage)] for stage in self.options.stages if id(stage) in self._meters]
+        return [self._meters[id(stage)] for stage in self.stages if id(stage) in self._meters]
 
     def profile(self) -> dict[bytes, Any]:
         trace = self._trace

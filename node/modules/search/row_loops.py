@@ -1,17 +1,20 @@
 # cython: annotation_typing=False
-"""Reads the fields that the rows of FT.SEARCH show."""
+"""Reads the fields that the rows of FT.SEARCH show, and turns the columns of any query into rows."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from shoal.node.modules.search.documents import read_document
 from shoal.node.modules.search.rows.layout import KEY_NAME, Layout
-from shoal.node.modules.search.words import exact, to_number
+from shoal.node.modules.search.words import exact, rounded, to_number
 from shoal.plugin import Budget, CommandError, Database
 
 _ROWS_PER_CHECK, _BYTES_PER_CHECK = 64, 128 << 10
 _FIELD_BYTES, _FIELD_WORK = 16, 64
+_SMALL_INTEGERS = [b"%d" % each for each in range(1000)]
+"""Most counts are among them."""
 _TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-memory allows"
 
 
@@ -120,4 +123,66 @@ def result_maps(columns: dict[bytes, Any], count: int) -> list[Any]:
         row = {name: column[number] for name, column in columns.items()}
         row[b"values"] = []
         rows.append(row)
+    return rows
+
+
+# --- the columns of an aggregation -----------------------------------------------------------------
+
+
+def picked(values: Sequence[Any], positions: Iterable[int]) -> list[Any]:
+    return [values[position] for position in positions]
+
+
+def taken(columns: dict[bytes, Any], positions: Any) -> dict[bytes, Any]:
+    """Return the rows at an array of positions."""
+    result = {}
+    listed = None
+    for name, column in columns.items():
+        if isinstance(column, list):
+            listed = listed or positions.tolist()
+            result[name] = picked(column, listed)
+        else:
+            result[name] = column[positions]
+    return result
+
+
+def values_size(values: Iterable[Any], overhead: int, size_of: Callable[[Any], int]) -> int:
+    """Return the sum of `size_of`, which is the `overhead` and any length for a string or null."""
+    size = 0
+    for value in values:
+        if type(value) is bytes:
+            size += overhead + len(value)
+        else:
+            size += overhead if value is None else size_of(value)
+    return size
+
+
+def rounded_numbers(numbers: list[float]) -> list[Any]:
+    """Print each number, or give None for NaN."""
+    texts: list[bytes | None] = []
+    for value in numbers:
+        number = value
+        if 0 <= number < len(_SMALL_INTEGERS) and number % 1 == 0:
+            texts.append(_SMALL_INTEGERS[int(number)])
+        else:
+            texts.append(rounded(value) if number == number else None)
+    return texts
+
+
+def field_maps(
+    columns: dict[bytes, Any],
+    count: int,
+    places: dict[bytes, int],
+    nullable: set[bytes],
+    listed: Callable[[Any], list[Any]],
+) -> list[dict[bytes, Any]]:
+    """Return each row's fields, without hidden columns. Those that have `places` come last, in that order."""
+    rows: list[dict[bytes, Any]] = [{} for _ in range(count)]
+    names = [name for name in columns if name not in places and not name.startswith(b"\0")]
+    names += [name for name in places if name in columns]
+    for name in names:
+        shows_null = name in nullable
+        for number, value in enumerate(listed(columns[name])):
+            if value is not None or shows_null:
+                rows[number][name] = value
     return rows

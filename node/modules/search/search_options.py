@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
-from shoal.node.modules.parse_cache import ParseCache
-from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.places import METERS
 from shoal.node.modules.search.options import (
     COMMON_READERS,
@@ -16,6 +13,7 @@ from shoal.node.modules.search.options import (
     read_aliased,
     read_limit,
 )
+from shoal.node.modules.search.options_cache import OptionsCache
 from shoal.node.modules.search.query.nodes import Node, Range
 from shoal.node.modules.search.query.parser import circle
 from shoal.node.modules.search.rows.layout import Layout
@@ -136,23 +134,4 @@ def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
     return options
 
 
-def _parse_around_parameters(words: tuple[bytes, ...]) -> SearchOptions | None:
-    """The first PARAMS lacks its arguments. Returns None for an error, as when that word is an argument."""
-    at = words.index(b"PARAMS")
-    try:
-        options = _parse_options(words[:at], words[at + 1 :])
-    except CommandError:
-        return None
-    return None if options.parameters else options
-
-
-_OPTIONS, _AROUND_PARAMETERS = ParseCache(_parse_options), ParseCache(_parse_around_parameters)
-
-
-def options_of(words: tuple[bytes, ...]) -> tuple[SearchOptions, Mapping[bytes, bytes]]:
-    """Return the options and the parameters. Those differ from query to query, but the options do not."""
-    others, parameters = word_loops.split_parameters(words)
-    if parameters and (usual := _AROUND_PARAMETERS[others]) is not None:
-        return usual, parameters
-    options = _OPTIONS[words]
-    return options, options.parameters
+options_of = OptionsCache(_parse_options).get

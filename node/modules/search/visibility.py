@@ -31,11 +31,9 @@ class Visibility:
             bitmap = np.frombuffer(slots.to_bytes(_SLOT_BYTES, "little"), np.uint8)
             self._slots = np.unpackbits(bitmap, bitorder="little").view(np.bool_)
         self._is_left_out = self._by_id(left_out) if left_out else None
-
-    @property
-    def hides_some(self) -> bool:
-        has_limits = self._permits is not None or self._slots is not None or bool(self._left_out)
-        return has_limits or self._may_have_expired()
+        has_limits = self._permits is not None or slots is not None or self._is_left_out is not None
+        self.hides_some = has_limits or self._may_have_expired()
+        """Whether `accept` can refuse a document before the query's first pause."""
 
     def _may_have_expired(self) -> bool:
         return WHOLE in self._index.expiries.counts or self._db.may_have_expired_keys()

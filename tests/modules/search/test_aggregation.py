@@ -96,6 +96,7 @@ def use_small_steps(monkeypatch, rows=16):
         monkeypatch.setattr(module, "PART_BYTES", 200)
     for module in (output, row_replies):
         monkeypatch.setattr(module, "MAX_BYTES_AT_ONCE", 600)
+    monkeypatch.setattr("shoal.node.modules.search.rows.loading.MIN_CODED", 2)
     monkeypatch.setattr(output, "_ITEMS_AT_ONCE", 8)
     monkeypatch.setattr(sorting, "_SAMPLES_PER_BUCKET", 4)
     monkeypatch.setattr(aggregating, "STEP_UNITS", 1)

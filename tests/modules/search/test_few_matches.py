@@ -106,6 +106,17 @@ def test_highlighting_passes_over_no_word_that_matches(node, monkeypatch):
     assert answers(True) == answers(False)
 
 
+def test_a_summary_does_not_count_the_stop_words_between_marks(monkeypatch):
+    node, rng = Searcher(), Random(1)
+    node.run("FT.CREATE i SCHEMA t TEXT")
+    for key in range(10):
+        node("HSET", key, "t", " ".join(rng.choices(["shoe", "the", "such", "hat"], [1, 5, 1, 8], k=200)))
+    query = "FT.SEARCH i shoe SUMMARIZE FRAGS 20 LEN 12"
+    passing_over = node.rows(query)
+    monkeypatch.setattr(highlighting, "_is_latin", lambda text: False)
+    assert node.rows(query) == passing_over
+
+
 def test_a_stem_with_another_initial_is_highlighted():
     node = Searcher()
     node.run("FT.CREATE i LANGUAGE indonesian SCHEMA t TEXT")

@@ -16,8 +16,8 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, as_number, as_reply, size_of
+from shoal.node.modules.search.index.loops import FEW, match_loops, row_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
-from shoal.node.modules.search.words import rounded
 from shoal.plugin import Reply
 
 Column: TypeAlias = "Numbers | list[Value] | Coded"
@@ -48,44 +48,38 @@ class Coded:
         return Coded(self.codes[rows], self.texts)
 
 
-@dataclass(slots=True)
 class Batch:
-    ranks: Ids
-    """They break ties: at first the serials of the documents, and after SORTBY the positions."""
-    columns: dict[bytes, Column]
+    __slots__ = ("columns", "count", "ranks", "work")
+
+    def __init__(self, ranks: Ids, columns: dict[bytes, Column]) -> None:
+        self.ranks = ranks
+        """They break ties: at first the serials of the documents, and after SORTBY the positions."""
+        self.columns = columns
+        self.count = len(ranks)
+        self.work = (len(columns) + 1) * (CALL_UNITS + self.count // ROWS_PER_UNIT)
+        """The units for moving all of its values."""
 
     def __len__(self) -> int:
-        return len(self.ranks)
+        return self.count
 
     def taken(self, positions: Ids) -> Batch:
-        listed = positions.tolist() if list in map(type, self.columns.values()) else []
-        columns: dict[bytes, Column] = {
-            name: picked(column, listed) if isinstance(column, list) else column[positions]
-            for name, column in self.columns.items()
-        }
-        return Batch(self.ranks[positions], columns)
+        return Batch(self.ranks[positions], row_loops.taken(self.columns, positions))
 
     def sliced(self, start: int, stop: int) -> Batch:
-        if start <= 0 and stop >= len(self):
+        if start <= 0 and stop >= self.count:
             return self
         return Batch(self.ranks[start:stop], {name: each[start:stop] for name, each in self.columns.items()})
 
     def size(self) -> int:
         """Return about how many bytes it takes."""
-        return 8 * len(self) + sum(map(column_size, self.columns.values()))
-
-    @property
-    def work(self) -> int:
-        """The units for moving all of its values."""
-        return (len(self.columns) + 1) * (CALL_UNITS + len(self) // ROWS_PER_UNIT)
+        return 8 * self.count + sum(map(column_size, self.columns.values()))
 
 
 Stream: TypeAlias = Iterator[Any]
 """Batches, none of which is empty, and what else the module's docstring names."""
 
 
-def picked(values: Sequence[Any], positions: Iterable[int]) -> list[Any]:
-    return [values[position] for position in positions]
+picked = row_loops.picked
 
 
 def are_texts_or_null(values: Iterable[object]) -> bool:
@@ -95,10 +89,7 @@ def are_texts_or_null(values: Iterable[object]) -> bool:
 def column_size(column: Column) -> int:
     if isinstance(column, np.ndarray):
         return column.nbytes
-    column = values_of(column)
-    if are_texts_or_null(column):
-        return VALUE_BYTES * len(column) + sum(map(len, filter(None, column)))  # type: ignore[arg-type]
-    return sum(map(size_of, column))
+    return row_loops.values_size(values_of(column), VALUE_BYTES, size_of)
 
 
 def values_of(column: Column) -> list[Value]:
@@ -107,19 +98,20 @@ def values_of(column: Column) -> list[Value]:
     if isinstance(column, Coded):
         return picked(column.texts, column.codes.tolist())
     values: list[Value] = column.tolist()
-    for position in np.isnan(column).nonzero()[0].tolist():
-        values[position] = None
+    if has_nan(column):
+        for position in np.isnan(column).nonzero()[0].tolist():
+            values[position] = None
     return values
 
 
 def replies_of(column: Column) -> list[Reply]:
     if isinstance(column, np.ndarray):
-        return [rounded(number) if number == number else None for number in column.tolist()]
+        return row_loops.rounded_numbers(column.tolist())
     return [value if type(value) is bytes else as_reply(value) for value in values_of(column)]
 
 
 def has_nan(numbers: Numbers) -> bool:
-    return bool(np.count_nonzero(np.isnan(numbers)))  # `any` costs several times as much for a few rows
+    return match_loops.has_nan(numbers) if len(numbers) <= FEW else bool(np.isnan(numbers).any())
 
 
 def as_column(numbers: Numbers) -> Column:
@@ -150,4 +142,5 @@ def joined(batches: Sequence[Batch]) -> Batch:
 
 
 def rows_per_batch(columns: int) -> int:
-    return max(min(MAX_ROWS, 4 * MAX_ROWS // (columns + 1)), 4)
+    rows = MAX_ROWS if columns < 4 else 4 * MAX_ROWS // (columns + 1)
+    return max(rows, 4)

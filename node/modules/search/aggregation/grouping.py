@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from itertools import count, islice, pairwise, product
+from random import Random
 from typing import Any
 
 import numpy as np
@@ -27,7 +28,8 @@ from shoal.node.modules.search.aggregation.batches import (
 )
 from shoal.node.modules.search.aggregation.reducers import Folding, Reducer
 from shoal.node.modules.search.aggregation.values import Value, hashable
-from shoal.node.modules.search.index.parts import Ids, grown
+from shoal.node.modules.search.index.loops import FEW, match_loops
+from shoal.node.modules.search.index.parts import NO_IDS, Ids, grown
 from shoal.plugin import Budget, CommandError
 
 MAX_GROUPS_PER_ROW = 10_000_000
@@ -44,21 +46,22 @@ class Subtotals:
 
 
 class Group:
-    def __init__(self) -> None:
-        self.names: list[bytes] = []
-        self.reducers: dict[bytes, Reducer] = {}
+    def __init__(self, names: list[bytes], reducers: dict[bytes, Reducer]) -> None:
+        self.names = names
+        self.reducers = reducers
         self._numbers: dict[Any, int] = defaultdict(count().__next__)
         self._full_tables: list[dict[Any, int]] = []
         """The earlier `_numbers`."""
         self._keys: list[Any] = []
         """By number. A key is one value, or a tuple unless there is exactly one name."""
-        self._ranks: Ids = np.empty(0, np.int64)
+        self._ranks: Ids = NO_IDS
         """The lowest in each group. The groups leave in this order."""
         self._has_arrays = False
+        self.count = 0
 
-    @property
-    def count(self) -> int:
-        return len(self._keys)
+    def instance(self, rng: Random) -> Group:
+        """Return the same stage without any groups."""
+        return Group(self.names, {name: reducer.instance(rng) for name, reducer in self.reducers.items()})
 
     @property
     def has_subtotals(self) -> bool:
@@ -92,14 +95,16 @@ class Group:
                     columns |= zip(_state_names(number, reducer), reducer.states(groups), strict=True)
                 else:
                     columns[name] = yield from reducer.results(groups, budget)
-            batch = Batch(self._ranks[groups] if gives_subtotals else np.arange(len(groups)) + start, columns)
+            batch = Batch(
+                self._ranks[groups] if gives_subtotals else np.arange(start, start + len(groups)), columns
+            )
             budget.spend(batch.work + len(groups))
             yield batch
             yield None
 
     def _add(self, rows: Batch, budget: Budget) -> Stream:
         size = rows_per_batch(len(self.names) + len(self.reducers) // 8 + 8 * len(self._full_tables))
-        for start in range(0, len(rows), size):
+        for start in range(0, rows.count, size):
             for batch, groups in self._numbered(rows.sliced(start, start + size), budget):
                 for reducer in self.reducers.values():
                     reducer.add(groups, batch, budget)
@@ -144,10 +149,10 @@ class Group:
         number_of = self._number_of if self._full_tables else self._numbers.__getitem__
         if columns:
             keys = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
-            groups = np.fromiter(map(number_of, keys), np.int64, len(batch))
+            groups = np.fromiter(map(number_of, keys), np.int64, batch.count)
         else:
-            groups = np.full(len(batch), number_of(()))
-        budget.spend(len(batch) * len(columns) // 4 + len(batch) * len(self._full_tables))
+            groups = np.full(batch.count, number_of(()))
+        budget.spend(batch.count * len(columns) // 4 + batch.count * len(self._full_tables))
         return self._noted(batch, groups, budget)
 
     def _groups_of_codes(self, batch: Batch, coded: Coded, budget: Budget) -> Ids:
@@ -169,8 +174,11 @@ class Group:
         if len(self._numbers) >= MAX_TABLE_SIZE:
             self._full_tables.append(self._numbers)
             self._numbers = defaultdict(count(self.count).__next__)
-        budget.spend(CALL_UNITS + len(batch) // ROWS_PER_UNIT)
-        np.minimum.at(self._ranks, groups, batch.ranks)
+        budget.spend(CALL_UNITS + batch.count // ROWS_PER_UNIT)
+        if batch.count <= FEW:
+            match_loops.lower_at(self._ranks, groups, batch.ranks)
+        else:
+            np.minimum.at(self._ranks, groups, batch.ranks)
         return groups
 
     def _add_groups(self, keys: list[Any], budget: Budget) -> None:
@@ -181,6 +189,7 @@ class Group:
         budget.hold(size + _GROUP_BYTES * len(keys))
         budget.spend(len(keys), size)
         self._keys += keys
+        self.count = len(self._keys)
         if self.count > len(self._ranks):
             capacity = self.count + self.count // 2
             self._ranks = grown(self._ranks, capacity, _LAST_RANK)

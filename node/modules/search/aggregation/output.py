@@ -42,6 +42,10 @@ class Output:
 
     def take(self, head: bytes = b"") -> Encodable:
         """Return all that has been added, and forget it."""
+        if not self._parts:  # a reply of one part takes the quickest way to the client
+            whole = head + self._short
+            self._short.clear()
+            return Encodable.of_parts([whole])
         self._end_part()
         parts, self._parts = self._parts, []
         return Encodable.of_parts([head, *parts] if head else parts)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from random import Random
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -18,11 +19,10 @@ from shoal.node.modules.search.aggregation.batches import (
     has_nan,
     values_of,
 )
-from shoal.node.modules.search.aggregation.expressions import Expression
+from shoal.node.modules.search.aggregation.expressions import Expression, OfColumns
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, size_of
-from shoal.node.modules.search.index.parts import Numbers
 from shoal.plugin import Budget
 
 HIDDEN = b"\0load "
@@ -36,7 +36,7 @@ _MAX_BYTES_AT_ONCE = 1 << 20
 def _evaluated(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Any]]:
     """Yield the batch in pieces of a moment's work, each with its results."""
     count = max(_MAX_NUMBERS_AT_ONCE // expression.token_count, 1)
-    for start in range(0, len(batch), count):
+    for start in range(0, batch.count, count):
         piece = batch.sliced(start, start + count)
         if (numbers := _of_columns(expression, piece, budget)) is not None:
             yield piece, numbers
@@ -51,13 +51,17 @@ def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column 
     for name in expression.names:
         if not isinstance(column := batch.columns.get(name), np.ndarray) or has_nan(column):
             return None
-    budget.spend(expression.token_count * (CALL_UNITS + len(batch) // (8 * ROWS_PER_UNIT)))
+    budget.spend(expression.token_count * (CALL_UNITS + batch.count // (8 * ROWS_PER_UNIT)))
     try:
-        with np.errstate(all="raise"):
-            results: Numbers = expression.of_columns(batch.columns)
+        results = _strictly(expression.of_columns, batch.columns)
     except FloatingPointError:
         return None
-    return results if np.ndim(results) else np.full(len(batch), results)
+    return results if isinstance(results, np.ndarray) and results.ndim else np.full(batch.count, results)
+
+
+@np.errstate(all="raise")
+def _strictly(compute: OfColumns, columns: dict[bytes, Column]) -> Any:
+    return compute(columns)
 
 
 def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Column]]:
@@ -70,7 +74,7 @@ def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterato
         result = evaluate(dict(zip(names, values, strict=False)), budget)
         results.append(result if result == result else math.nan)  # as one object, so that it forms one group
         size += VALUE_BYTES if type(result) is float else size_of(result)
-        if budget.spend(units) or size > _MAX_BYTES_AT_ONCE or stop == len(batch):
+        if budget.spend(units) or size > _MAX_BYTES_AT_ONCE or stop == batch.count:
             budget.spend(0, size)
             budget.hold(size)
             yield batch.sliced(start, stop), results
@@ -108,10 +112,10 @@ class Filter:
                 truths = np.array(list(map(bool, results))) if isinstance(results, list) else results
                 kept = truths.nonzero()[0]
                 self.passed += len(kept)
-                self.dropped += len(piece) - len(kept)
+                self.dropped += piece.count - len(kept)
                 budget.spend(piece.work)
                 if len(kept):
-                    yield piece if len(kept) == len(piece) else piece.taken(kept)
+                    yield piece if len(kept) == piece.count else piece.taken(kept)
                 yield None
 
 
@@ -133,6 +137,17 @@ class Reveal:
 
 
 Stage: TypeAlias = Apply | Filter | Reveal | Group | Arrange
+
+
+def instances(stages: Sequence[Stage], rng: Random) -> list[Stage]:
+    """Return a plan's stages for one request. It gets its own of those that keep a state."""
+    own = list(stages)
+    for position, stage in enumerate(stages):
+        if type(stage) is Group:
+            own[position] = stage.instance(rng)
+        elif type(stage) is Filter:
+            own[position] = Filter(stage.expression)
+    return own
 
 
 def run_stages(stages: Sequence[Stage], rows: Stream, budget: Budget) -> Stream:

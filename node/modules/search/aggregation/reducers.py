@@ -19,10 +19,12 @@ from shoal.node.modules.search.aggregation.batches import (
     Column,
     as_column,
     column_size,
+    has_nan,
     numbers_of,
     values_of,
 )
 from shoal.node.modules.search.aggregation.values import Array, Value, as_number, hashable, size_of, sort_key
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Ids, Numbers, grown
 from shoal.node.modules.search.words import Words, shown, unsupported
 from shoal.plugin import Budget, CommandError
@@ -33,6 +35,7 @@ Results: TypeAlias = Generator[None, None, Column]
 
 _STATE_BYTES = 240
 _ENTRY_BYTES = 48
+_NO_NUMBERS: Numbers = np.empty(0)
 
 
 class Reducer:
@@ -41,6 +44,10 @@ class Reducer:
 
     def __init__(self, name: bytes = b"") -> None:
         self.name = name
+
+    def instance(self, rng: Random) -> Reducer:
+        """Return the same reducer without any groups."""
+        return type(self)(self.name)
 
     def grow(self, capacity: int, budget: Budget) -> None:
         """Make room for groups with numbers below `capacity`."""
@@ -65,18 +72,20 @@ class Folding(Reducer):
 
     def __init__(self, name: bytes = b"") -> None:
         super().__init__(name)
-        self._states: list[Numbers] = [np.empty(0) for _ in self.blanks]
+        self._states: list[Numbers] = [_NO_NUMBERS] * len(self.blanks)
 
     def grow(self, capacity: int, budget: Budget) -> None:
         budget.hold(8 * len(self.blanks) * (capacity - len(self._states[0])))
-        self._states = [
-            grown(each, capacity, blank) for each, blank in zip(self._states, self.blanks, strict=True)
-        ]
+        for position, blank in enumerate(self.blanks):
+            self._states[position] = grown(self._states[position], capacity, blank)
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
         column = batch.columns[self.name]
         if not isinstance(column, np.ndarray):
             budget.spend(len(column))
+        elif not has_nan(column):
+            self.merge(groups, self._of_rows(column), budget)
+            return
         numbers, is_number = numbers_of(column)
         if np.count_nonzero(is_number) < len(numbers):
             groups, numbers = groups[is_number], numbers[is_number]
@@ -87,6 +96,10 @@ class Folding(Reducer):
 
     def merge(self, groups: Ids, states: Sequence[Any], budget: Budget) -> None:
         budget.spend(CALL_UNITS + len(groups) // ROWS_PER_UNIT)
+        if self.fold is np.add and len(groups) <= FEW:
+            for position, more in enumerate(states):
+                match_loops.add_at(self._states[position], groups, more)
+            return
         with np.errstate(all="ignore"):
             for own, more in zip(self._states, states, strict=False):
                 self.fold.at(own, groups, more)
@@ -96,8 +109,7 @@ class Folding(Reducer):
 
     def results(self, groups: Ids, budget: Budget) -> Results:
         yield
-        with np.errstate(all="ignore"):
-            return as_column(self._result(*self.states(groups)))
+        return as_column(self._result(*self.states(groups)))
 
     def _result(self, *states: Numbers) -> Numbers:
         return states[0]
@@ -122,6 +134,7 @@ class Average(Folding):
     def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
         return numbers, 1.0
 
+    @np.errstate(all="ignore")
     def _result(self, *states: Numbers) -> Numbers:
         return states[0] / states[1]
 
@@ -146,6 +159,7 @@ class Deviation(Folding):
             moved = counts, sums + counts * shifts, squares + shifts * (2 * sums + counts * shifts)
         super().merge(groups, moved, budget)
 
+    @np.errstate(all="ignore")
     def _result(self, *states: Numbers) -> Numbers:
         counts, sums, squares, _ = states
         variances = np.maximum(squares - sums * sums / counts, 0) / (counts - 1)
@@ -185,7 +199,7 @@ class Collecting(Reducer):
                 if isinstance(value, list):
                     budget.spend(len(value))
                 added += self._collect(states[group], value)
-        budget.spend(2 * len(batch))
+        budget.spend(2 * batch.count)
         budget.hold(added)
 
     def results(self, groups: Ids, budget: Budget) -> Results:
@@ -238,6 +252,9 @@ class Quantile(Collecting):
         super().__init__(name)
         self._fraction = fraction
 
+    def instance(self, rng: Random) -> Reducer:
+        return Quantile(self.name, self._fraction)
+
     def _blank(self) -> Any:
         return array("d")
 
@@ -255,9 +272,16 @@ class Quantile(Collecting):
 class RandomSample(Collecting):
     """Reservoir sampling. The state is the number of values so far, and the sample."""
 
-    def __init__(self, name: bytes, size: int, rng: Random) -> None:
+    _rng: Random
+
+    def __init__(self, name: bytes, size: int) -> None:
         super().__init__(name)
-        self._size, self._rng = size, rng
+        self._size = size
+
+    def instance(self, rng: Random) -> Reducer:
+        reducer = RandomSample(self.name, self._size)
+        reducer._rng = rng
+        return reducer
 
     def _blank(self) -> Any:
         return [0, []]
@@ -286,17 +310,20 @@ class FirstValue(Collecting):
         super().__init__(name)
         self._by, self._is_descending = by, is_descending
 
+    def instance(self, rng: Random) -> Reducer:
+        return FirstValue(self.name, self._by, self._is_descending)
+
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
         states, added, values = self._states, 0, values_of(batch.columns[self.name])
         criteria: list[Value] = (
-            [None] * len(batch) if self._by is None else values_of(batch.columns[self._by])
+            [None] * batch.count if self._by is None else values_of(batch.columns[self._by])
         )
         for group, value, criterion in zip(groups.tolist(), values, criteria, strict=True):
             key, best = None if criterion is None else sort_key(criterion), states[group]
             if best is None or (key is not None and self._is_better(key, best[0])):
                 size = _STATE_BYTES + size_of(value) + size_of(criterion)
                 states[group], added = (key, value, size), added + size - (best[2] if best else 0)
-        budget.spend(2 * len(batch), column_size(criteria))
+        budget.spend(2 * batch.count, column_size(criteria))
         budget.hold(added)
 
     def _is_better(self, key: Any, best: Any) -> bool:
@@ -319,9 +346,7 @@ _OF_ONE_FIELD: dict[bytes, Callable[[bytes], Reducer]] = {
 }
 
 
-def parse_reducer(
-    kind: bytes, arguments: Sequence[bytes], use: Callable[[bytes], bytes], rng: Random
-) -> Reducer:
+def parse_reducer(kind: bytes, arguments: Sequence[bytes], use: Callable[[bytes], bytes]) -> Reducer:
     """`use` checks the name of a field that the reducer reads, and returns it without `@`."""
     words, option, keyword = Words(arguments), shown(kind), kind.upper()
     if keyword == b"COUNT":
@@ -331,7 +356,7 @@ def parse_reducer(
     elif keyword in (*_OF_ONE_FIELD, b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE"):
         if not words:
             raise CommandError(f"Missing arguments for {option}")
-        reducer = _of_field(keyword, use(words.take(option)), words, use, rng)
+        reducer = _of_field(keyword, use(words.take(option)), words, use)
     else:
         raise unsupported(kind) if keyword == b"COLLECT" else CommandError(f"No such reducer: {option}")
     if words:
@@ -342,7 +367,7 @@ def parse_reducer(
     return reducer
 
 
-def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], bytes], rng: Random) -> Reducer:
+def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], bytes]) -> Reducer:
     if kind in _OF_ONE_FIELD:
         return _OF_ONE_FIELD[kind](name)
     if kind == b"QUANTILE":
@@ -355,7 +380,7 @@ def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], byt
     if kind == b"RANDOM_SAMPLE":
         if (size := words.count("<sample size>")) > MAX_SAMPLE:
             raise CommandError("Sample size too large")
-        return RandomSample(name, size, rng)
+        return RandomSample(name, size)
     if not words.skip(b"BY"):
         return FirstValue(name, None, False)
     by = use(words.take("FIRST_VALUE"))

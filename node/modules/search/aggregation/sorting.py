@@ -49,9 +49,9 @@ class Arrange:
             if type(batch) is not Batch:
                 yield batch
                 continue
-            start, stop = max(self.offset - seen, 0), len(batch) if wanted is None else wanted - seen
-            seen += len(batch)
-            yield batch.sliced(start, stop) if start < min(stop, len(batch)) else None
+            start, stop = max(self.offset - seen, 0), batch.count if wanted is None else wanted - seen
+            seen += batch.count
+            yield batch.sliced(start, stop) if start < min(stop, batch.count) else None
             if wanted is not None and seen >= wanted and not self.reads_all:
                 return
 
@@ -62,7 +62,7 @@ class Arrange:
             if type(batch) is not Batch:
                 yield batch
                 continue
-            is_large = wanted is not None and len(batch) > wanted
+            is_large = wanted is not None and batch.count > wanted
             held.add(batch.taken(self.best(batch, budget)) if is_large else batch)
             if wanted is not None and held.count > 2 * wanted + 64:
                 held = yield from self._without_the_worst(held, wanted, budget)
@@ -72,8 +72,8 @@ class Arrange:
             if batch is None:
                 yield None
             else:
-                yield batch if self.keeps_ranks else Batch(np.arange(seen, seen + len(batch)), batch.columns)
-                seen += len(batch)
+                yield batch if self.keeps_ranks else Batch(np.arange(seen, seen + batch.count), batch.columns)
+                seen += batch.count
         budget.release(held.size)
 
     def _without_the_worst(self, held: _Held, wanted: int, budget: Budget) -> Generator[None, None, _Held]:
@@ -81,7 +81,7 @@ class Arrange:
         budget.release(held.size)  # the new batches share the values
         for batch in self._in_order(held.batches, budget):
             if batch is not None:
-                best.add(batch.taken(np.arange(min(len(batch), wanted - best.count))))
+                best.add(batch.taken(np.arange(min(batch.count, wanted - best.count))))
             if best.count >= wanted:
                 break
             yield None
@@ -99,7 +99,7 @@ class Arrange:
 
     def _order(self, batch: Batch, budget: Budget) -> Ids:
         """Null is last in both directions. As in Redis, the last direction also decides among equal rows."""
-        budget.spend(batch.work + len(batch) * (len(self.keys) + 1) // 2)
+        budget.spend(batch.work + batch.count * (len(self.keys) + 1) // 2)
         criteria: list[Any] = [-batch.ranks if self.keys and self.keys[-1][1] else batch.ranks]
         for name, is_descending in reversed(self.keys):
             budget.spend(0, column_size(batch.columns[name]))
@@ -149,9 +149,9 @@ class _Held:
         self.count = self.size = 0
 
     def add(self, batch: Batch) -> None:
-        if len(batch):
+        if batch.count:
             self.batches.append(batch)
-            self.count += len(batch)
+            self.count += batch.count
             self.size += (size := batch.size() + 256 * len(batch.columns))
             self._budget.hold(size)
             self._budget.spend(batch.work)
@@ -161,7 +161,7 @@ def _blocks(batches: list[Batch], size: int) -> Stream:
     """Join neighbors until they have this many rows."""
     start = count = 0
     for stop, batch in enumerate(batches, 1):
-        count += len(batch)
+        count += batch.count
         if count >= size or stop == len(batches):
             yield joined(batches[start:stop])
             start, count = stop, 0

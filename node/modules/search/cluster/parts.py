@@ -55,6 +55,7 @@ def _answer(query: Aggregation) -> Stream:
 
 def former_part(query: Aggregation) -> list[Any]:
     """It cannot name keys for another round, so it has no pauses."""
+    query.options = query.options.copied()
     query.options.loads[_KEYS] = KEY
     rows, serials, keys = list[dict[bytes, Any]](), list[int](), list[Any]()
     try:

@@ -64,6 +64,8 @@ def _invalid(name: bytes) -> CommandError:
 
 
 class HybridOptions(AggregateOptions):
+    text: bytes
+    """The query of the SEARCH clause."""
     filter = b"*"
     """What the vector search looks among."""
     radius = 0.0

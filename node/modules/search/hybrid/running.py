@@ -8,7 +8,7 @@ from functools import partial
 
 import numpy as np
 
-from shoal.node.modules.search.aggregating import Aggregation, Found
+from shoal.node.modules.search.aggregating import Aggregation, Found, Parsed
 from shoal.node.modules.search.aggregation.batches import Stream
 from shoal.node.modules.search.aggregation.pipeline import run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
@@ -39,10 +39,11 @@ class Hybrid(Aggregation):
         self._vectors = self._vector_request(call, name)
         self.has_bare_rows = self.options.cursor is None
 
-    def _parse(self, call: Call, words: Sequence[bytes]) -> HybridOptions:
-        options = HybridOptions(words, call.rng)
+    def _parse(self, call: Call, words: Sequence[bytes]) -> Parsed:
+        """These options are not cached, because they hold the vector and the state of the fusion."""
+        options = HybridOptions(words)
         options.dialect = max(DEFAULT_DIALECT(call), 2)
-        return options
+        return options.text, options, options.parameters
 
     def _vector_request(self, call: Call, name: bytes) -> QueryRequest:
         request, node = QueryRequest(call, name, self.options.filter, self.options, self.budget), self._node()
@@ -81,7 +82,7 @@ class Hybrid(Aggregation):
 
     @property
     def total(self) -> int:
-        return total_after(self.options.stages, self.options.fusion.count)
+        return total_after(self.stages, self.options.fusion.count)
 
     def _find(self) -> Found:
         call, options, fusion = self.call, self.options, self.options.fusion
@@ -98,7 +99,7 @@ class Hybrid(Aggregation):
 
     def rows(self) -> Stream:
         fused = self.options.fusion.run(self._rounds(), self.budget)
-        return run_stages(self.options.stages, Arrange().sorted(fused, self.budget), self.budget)
+        return run_stages(self.stages, Arrange().sorted(fused, self.budget), self.budget)
 
 
 def _for_hybrid(node: Node, clause: str) -> Node:

@@ -27,13 +27,18 @@ _SCAN_BYTES = 32 << 20
 """How much is scanned between two checks of the timeout."""
 _GATHER_BYTES = 256 << 10
 """Scattered rows are copied in batches that fit the CPU's cache."""
-_products = np.ndarray.dot
+_products: Callable[[Vector, Vector], Vector] = np.ndarray.dot
+_unchecked_products = np.errstate(all="ignore")(_products)
 
 
 class Matrix:
     """Each vector has a label. The rows are dense: the last one fills the place of one that is removed."""
 
-    def __init__(self, dimensions: int, dtype: type[np.floating[Any]], is_euclidean: bool) -> None:
+    def __init__(
+        self, dimensions: int, dtype: type[np.floating[Any]], is_euclidean: bool, is_normalized: bool = False
+    ) -> None:
+        self._few_products = _products if is_normalized else _unchecked_products
+        """Vectors of length 1 cannot overflow, and silencing numpy costs as much as a few products."""
         self._is_euclidean = is_euclidean
         self._suits_loops = dtype is np.float32 and not is_euclidean
         self._vectors = np.empty((0, dimensions), dtype)
@@ -130,7 +135,8 @@ class Matrix:
         """Return at least the `count` nearest of these rows, or of all. `check` may raise a timeout."""
         size = self._count if rows is None else len(rows)
         if self._suits_loops and size <= 4 * FEW and count <= MAX_INSERTED:
-            return match_loops.nearest(self._each(rows, _products, query, check), rows, self._labels, count)
+            products = self._each(rows, self._few_products, query, check)
+            return match_loops.nearest(products, rows, self._labels, count)
         if size <= _FEW_ROWS or (self._is_euclidean and size * self.row_bytes <= _FEW_BYTES):
             return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
@@ -147,6 +153,7 @@ class Matrix:
         near = (~(lowest > radius + self._rounding)).nonzero()[0]
         return self.measured(query, near if rows is None else rows[near], check)
 
+    @np.errstate(all="ignore")
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
         if self._is_euclidean:
             distances = self._each(rows, _squared_distances, query, check)
@@ -155,6 +162,7 @@ class Matrix:
         order = distances.argsort(kind="stable")
         return self._labels[rows[order]], _without_nan(distances[order])
 
+    @np.errstate(all="ignore")
     def _bounds(self, query: Vector, rows: Ids | None, check: Callable[[], None]) -> tuple[Vector, Vector]:
         """Return a lower and an upper bound for each distance.
 

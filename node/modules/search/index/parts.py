@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from shoal.node.modules.search.documents import Document
+from shoal.node.modules.search.index.loops import row_loops
 from shoal.node.modules.search.index.tokens import folded
 from shoal.node.modules.search.schema.definition import Field
 
@@ -51,7 +52,11 @@ def distinct(ids: Ids) -> Ids:
 
 def grown(column: NDArray[Any], capacity: int, blank: float = 0) -> NDArray[Any]:
     longer = np.empty(capacity, column.dtype)
-    longer[: len(column)], longer[len(column) :] = column, blank
+    if len(column):
+        longer[: len(column)] = column
+        longer[len(column) :] = blank
+    else:
+        longer.fill(blank)
     return longer
 
 
@@ -123,8 +128,7 @@ class SortValues:
 
     def of(self, ids: Ids) -> list[Any]:
         """Return the string of each document, or None."""
-        texts = self._texts
-        return [texts[code] for code in self._codes[ids].tolist()]
+        return row_loops.picked(self._texts, self._codes[ids].tolist())
 
     def coded(self, ids: Ids) -> tuple[Ids, list[Any]]:
         """Return the distinct results of `of`, after the position of each document's among them."""

@@ -87,7 +87,12 @@ class VectorIndex:
         self._field = field
         self.options = options
         dtype = np.float64 if options.element == b"FLOAT64" else np.float32
-        self._matrix = Matrix(options.dimensions, dtype, is_euclidean=options.metric == b"L2")
+        self._matrix = Matrix(
+            options.dimensions,
+            dtype,
+            is_euclidean=options.metric == b"L2",
+            is_normalized=options.metric == b"COSINE",
+        )
         self.graph = _new_graph(options, self._matrix) if options.algorithm == b"HNSW" else None
         self._counts: Ids = np.empty(0, np.int64)
         """By id: the number of its vectors."""
@@ -154,7 +159,6 @@ class VectorIndex:
         self._fingerprints = self._fingerprints + array("Q", [0]) * (capacity - len(self._fingerprints))
         self._matrix.grow(capacity)
 
-    @np.errstate(all="ignore")
     def nearest(
         self,
         query: Vector,

@@ -91,3 +91,19 @@ cpdef first_rows(ids, rows)
     best_at=Integers, distance_at=Doubles, at=Py_ssize_t,
 )
 cpdef tuple nearest(products, rows, labels, Py_ssize_t count)
+
+
+@cython.locals(number_at=Doubles, count=Py_ssize_t, position=Py_ssize_t)
+cpdef bint has_nan(numbers) except -1
+
+
+@cython.locals(stride=Py_ssize_t, sum_of=Doubles, group_at=Integers, number_at=Doubles, position=Py_ssize_t)
+cpdef add_at(sums, groups, numbers)
+
+
+@cython.locals(minimum_of=Integers, group_at=Integers, rank_at=Integers, position=Py_ssize_t)
+cpdef lower_at(minimums, groups, ranks)
+
+
+@cython.locals(position=Py_ssize_t)
+cdef _check_groups(Integers group_at, Py_ssize_t size, Py_ssize_t value_count, Py_ssize_t capacity)

@@ -4,6 +4,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 cdef int64_t _ROWS_PER_CHECK, _BYTES_PER_CHECK, _FIELD_BYTES, _FIELD_WORK
+cdef list _SMALL_INTEGERS
 
 
 @cython.locals(
@@ -28,3 +29,18 @@ cpdef list result_array(total, dict columns, Py_ssize_t count)
 
 @cython.locals(number=Py_ssize_t)
 cpdef list result_maps(dict columns, Py_ssize_t count)
+
+cpdef list picked(values, positions)
+cpdef dict taken(dict columns, positions)
+
+
+@cython.locals(size=int64_t)
+cpdef int64_t values_size(values, int64_t overhead, size_of) except -1
+
+
+@cython.locals(number=double)
+cpdef list rounded_numbers(list numbers)
+
+
+@cython.locals(shows_null=bint, number=Py_ssize_t)
+cpdef list field_maps(dict columns, Py_ssize_t count, dict places, set nullable, listed)

@@ -64,7 +64,7 @@ class Progress:
 
     def __init__(self, call: Call, check: Callable[[], None]) -> None:
         self._call, self._clock_ns, self.check = call, call.clock_ns, check
-        self._keyspace, self.began_ms = call.keyspace, call.now_ms
+        self._keyspace, self.began_ms = call.keyspace, call.keyspace.now_ms
         self._ends_ns: int | None = None
         self._paused_loops, self._batch = 0, FIRST_BATCH
         self._notes: dict[Hashable, Notes] = {}

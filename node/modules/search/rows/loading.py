@@ -17,11 +17,10 @@ from shoal.node.modules.search.aggregation.batches import (
     picked,
 )
 from shoal.node.modules.search.aggregation.functions import MATCHED_TERMS
-from shoal.node.modules.search.aggregation.grouping import Group
-from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, shown_as
 from shoal.node.modules.search.documents import JsonDocument, source_of
 from shoal.node.modules.search.index.parts import Ids
+from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.matching import QueryRequest
 from shoal.node.modules.search.rows.matched_terms import MatchedTerms
 from shoal.node.modules.search.words import to_number
@@ -29,22 +28,25 @@ from shoal.node.modules.search.words import to_number
 EVERYTHING = b"\0*"
 """The column of LOAD *. Each of its values has alternating names and values."""
 
+MIN_CODED = 200
+"""GROUPBY looks up fewer strings more quickly one by one than numpy finds the distinct ones."""
+
 _AT_ONCE = 64
 """How many values of hashes are read before their size is counted."""
 _JSON_UNITS = 16
 
 
 class Loader:
-    def __init__(self, query: QueryRequest, options: AggregateOptions) -> None:
+    def __init__(
+        self, query: QueryRequest, options: AggregateOptions, index: SearchIndex, feeds_groups: bool
+    ) -> None:
         db, entry = query.db, query.entry
-        index = db.index_of(entry)
         self._db, self._index, self._budget = db, index, query.budget
         self._is_filled = db.index_progress(entry) == 1
         self._is_json = index.definition.is_json
         self._as_array = self._is_json and (query.dialect >= 3 or options.expands_json)
         self._sources = options.loads
-        holding = (stage for stage in options.stages if isinstance(stage, Group | Arrange))
-        self._feeds_groups = isinstance(next(holding, None), Group)
+        self._feeds_groups = feeds_groups
         self.names = [*options.loads, *[EVERYTHING] * (options.loads_all and not options.is_grouped)]
         self.names += [MATCHED_TERMS] * options.needs_terms
         self._terms = MatchedTerms(query, options) if options.needs_terms else None
@@ -70,15 +72,16 @@ class Loader:
 
     def indexed(self, ids: Ids, names: Iterable[bytes]) -> dict[bytes, Column]:
         """Return those of the columns that the index has. They share its strings, and so take no memory."""
-        index, columns = self._index, dict[bytes, Column]()
+        index = self._index
+        columns: dict[bytes, Column] = {}
         expiries, now_ms = index.expiries, self._db.keyspace.now_ms
-        for name in filter(self.is_indexed, names):
+        for name in filter(self._indexed.__contains__, names):
             source = self._sources[name]
             if source == KEY:
                 columns[name] = picked(index.keys, ids.tolist())
             elif source in index.numbers:
                 columns[name] = expiries.live_numbers(source, ids, now_ms, index.numbers[source].firsts[ids])
-            elif self._feeds_groups and source not in expiries.counts:
+            elif self._feeds_groups and len(ids) >= MIN_CODED and source not in expiries.counts:
                 columns[name] = Coded(*index.sort_values[source].coded(ids))
             else:
                 columns[name] = expiries.live_values(source, ids, now_ms, index.sort_values[source].of(ids))

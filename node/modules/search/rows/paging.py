@@ -12,6 +12,7 @@ from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
 from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
+from shoal.node.modules.search.declarations import CURSOR_MAX_IDLE
 from shoal.node.modules.search.rows.row_replies import items_per_row, write_rows
 from shoal.node.modules.search.schema.catalog import Catalog, each_catalog, entry_to_query
 from shoal.node.modules.search.searching import result_map
@@ -99,7 +100,8 @@ class Pager:
         if not id_:
             check_room_for_cursors(call, name, 1)
             id_ = cursors.new_id(call.rng)
-        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + self._query.options.cursor[1])
+        idle_ms = min(self._query.options.cursor[1], CURSOR_MAX_IDLE(call))
+        cursors.by_id[id_] = Cursor(name, self.read, call.now_ms + idle_ms)
         return id_
 
 
@@ -116,15 +118,15 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
                 yield batch
                 continue
             start, most = 0, rows_per_batch(16 * len(batch.columns)) // 4
-            while start < len(batch):
+            while start < batch.count:
                 if page.count >= query.page_size:
                     query.budget.release(page.rows.size)
                     yield page
                     page = Page.of(query)
                 piece = batch.sliced(start, start + min(query.page_size - page.count, most))
                 yield from write_rows(piece, page.rows, query)
-                page.count += len(piece)
-                start += len(piece)
+                page.count += piece.count
+                start += piece.count
         page.is_last = True
         yield page
     finally:

@@ -36,12 +36,13 @@ from shoal.node.modules.search.rows.loading import Loader
 from shoal.node.modules.search.visibility import Visibility
 from shoal.plugin import Budget, CommandError
 
-FIRST_DOCUMENTS = 8
+FIRST_DOCUMENTS = 12
 BATCH_UNITS = 2048
 """The number of documents in a batch follows the work that the last one took."""
 MAX_LOADED_LATE = 100
 
 _PAGE_BYTES = 4096
+_NO_FLAGS: Mask = np.zeros(0, np.bool_)
 
 
 class Reader:
@@ -54,12 +55,18 @@ class Reader:
         self._set_aside: list[bytes] = []
         self._skipped = self._held = 0
         self._error: str | None = None
-        self._hold(4 * len(ids) + self._dense_bytes(1))
-        self._runs: list[Ids] = [ids.astype(np.int32)]
+        self._runs: list[Ids] = [ids]
         """The unread ids, from the last run to the first."""
-        self._is_unread = np.zeros(len(index.keys), np.bool_)
-        self._is_unread[ids] = True
+        self._is_unread = _NO_FLAGS
+        """By id. It stays empty if one batch has all matches, because no write can come before that."""
         self._given: dict[bytes, Numbers] = {}
+
+    def _track_unread(self) -> None:
+        (ids,) = self._runs
+        self._hold(4 * len(ids) + self._dense_bytes(1))
+        self._runs = [ids.astype(np.int32)]
+        self._is_unread = np.zeros(len(self.index.keys), np.bool_)
+        self._is_unread[ids] = True
 
     def _dense_bytes(self, each: int) -> int:
         """An array by id takes memory only where it is written."""
@@ -113,16 +120,26 @@ class Reader:
 
     def rows(self, loader: Loader, *, oldest_first: bool, most: int, first: Arrange | None) -> Stream:
         """A batch has at most `most` rows. If the `first` stage sorts, only its best are loaded."""
-        if self.visibility.hides_some and self.total > MAX_ROWS:
-            yield from self._drop_invisible()
-        elif self.visibility.hides_some:
-            self._runs = [self._without(self._runs[0], self.visibility.accept(self._runs[0]))]
         if first is not None and not self._can_choose(first, loader):
             first = None
         reads_documents = loader.needs_documents and first is None
         most = min(most, rows_per_batch(0 if first else len(loader.names)))
         most = min(most, loader.most_documents) if reads_documents else most
         size, budget = min(FIRST_DOCUMENTS, most) if reads_documents else most, self._budget
+        hides_some = self.visibility.hides_some
+        if self.total <= size and not hides_some:
+            held = budget.size
+            batch = self._loaded(self._oldest() if oldest_first else self._runs.pop(), loader, first)
+            held = budget.size - held
+            if batch.count:
+                yield batch
+            budget.release(held)
+            return
+        self._track_unread()
+        if hides_some and self.total > MAX_ROWS:
+            yield from self._drop_invisible()
+        elif hides_some:
+            self._runs = [self._without(self._runs[0], self.visibility.accept(self._runs[0]))]
         while self._runs:
             run, start = self._oldest() if oldest_first else self._runs.pop(), 0
             while start < len(run):
@@ -131,7 +148,7 @@ class Reader:
                 work, held = budget.work - work, budget.size - held
                 if reads_documents:
                     size = max(min(BATCH_UNITS * size // (work + 1), 4 * size, most), 1)
-                if len(batch):
+                if batch.count:
                     yield batch
                 budget.release(held)
                 yield None
@@ -183,10 +200,14 @@ class Reader:
         self._is_unread[ids] = False
         if len(ids) and (is_readable := self.visibility.readable(ids)) is not None:
             ids = self._without(ids, is_readable)
-        if first is not None and len(ids):
+        return self._loaded(ids, loader, first)
+
+    def _loaded(self, ids: Ids, loader: Loader, first: Arrange | None) -> Batch:
+        if first is not None and len(ids) > (first.wanted or 0):
             keys = self._given_of(ids) | loader.indexed(ids, [name for name, _ in first.keys])
             ids = ids[first.best(Batch(self.index.serials[ids], keys), self._budget)]
-        return Batch(self.index.serials[ids], self._given_of(ids) | loader.load(ids))
+        columns = loader.load(ids)
+        return Batch(self.index.serials[ids], self._given_of(ids) | columns if self._given else columns)
 
     def _given_of(self, ids: Ids) -> dict[bytes, Column]:
         return {name: numbers[ids] for name, numbers in self._given.items()}

@@ -1,15 +1,13 @@
-"""Applies the directives that limit the rows of a reply, and the life of a cursor."""
+"""Applies the directives that limit the rows of a reply."""
 
 from __future__ import annotations
 
 from shoal.node.modules.search.aggregate_options import AggregateOptions
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.declarations import (
-    CURSOR_MAX_IDLE,
-    MAX_AGGREGATE_RESULTS,
     UNLIMITED,
 )
-from shoal.plugin import Call, CommandError
+from shoal.plugin import CommandError
 
 
 def _check(option: str, value: int, most: int) -> None:
@@ -26,10 +24,8 @@ def search_limit(most: int, offset: int, limit: int, *, is_given: bool) -> int:
     return most - offset
 
 
-def limit_aggregation(call: Call, options: AggregateOptions) -> None:
-    if options.cursor is not None:
-        options.cursor = options.cursor[0], min(options.cursor[1], CURSOR_MAX_IDLE(call))
-    if (most := MAX_AGGREGATE_RESULTS(call)) == UNLIMITED:
+def limit_aggregation(most: int, options: AggregateOptions) -> None:
+    if most == UNLIMITED:
         return
     _check("LIMIT", options.largest_limit, most)
     if options.cursor is None:

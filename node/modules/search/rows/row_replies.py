@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from itertools import chain
 from typing import Any
 
 from shoal.node.modules.search.aggregate_options import AggregateOptions
-from shoal.node.modules.search.aggregating import ROW_SCORE, Aggregation
+from shoal.node.modules.search.aggregate_plan import ROW_SCORE
+from shoal.node.modules.search.aggregating import Aggregation
 from shoal.node.modules.search.aggregation.batches import Batch, Column, replies_of, values_of
 from shoal.node.modules.search.aggregation.output import MAX_BYTES_AT_ONCE, Output
 from shoal.node.modules.search.aggregation.values import Shown, Value
@@ -24,11 +24,11 @@ def items_per_row(options: AggregateOptions) -> int:
 
 def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
     options, protocol = query.options, output.protocol
-    size = batch.size() + len(batch) * sum(len(name) + 16 for name in batch.columns)
+    size = batch.size() + batch.count * (sum(map(len, batch.columns)) + 16 * len(batch.columns))
     is_small = size <= MAX_BYTES_AT_ONCE
     parts: dict[bytes, list[Any]] = {}
     if options.with_scores:
-        scores = values_of(batch.columns.get(ROW_SCORE, [0.0] * len(batch)))  # a group has none
+        scores = values_of(batch.columns.get(ROW_SCORE, [0.0] * batch.count))  # a group has none
         # `Output.write` would round them like the fields.
         parts[b"score"] = (
             scores if is_small else [Encodable.of_parts([encode_reply(each, protocol)]) for each in scores]
@@ -39,11 +39,11 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
         parts[b"extra_attributes"] = yield from _expanded_fields(batch, query)
     elif not options.no_content:
         parts[b"extra_attributes"] = _fields(batch, options, replies_of if is_small else values_of)
-    query.budget.spend(2 * len(batch) * (len(batch.columns) + 1), size * is_small)
+    query.budget.spend(2 * batch.count * (len(batch.columns) + 1), size * is_small)
     if protocol == 3 and not query.has_bare_rows:
-        items = row_loops.result_maps(parts, len(batch))
+        items = row_loops.result_maps(parts, batch.count)
     else:
-        items = list(chain.from_iterable(zip(*parts.values(), strict=True)))
+        items = row_loops.result_array(0, parts, batch.count)[1:]  # without a total
     if is_small:
         output.add(encode_reply(items, protocol).partition(b"\n")[2])  # without their count
     else:
@@ -54,7 +54,7 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
 
 def _sort_keys(batch: Batch, options: AggregateOptions) -> list[bytes | None]:
     names = [stage.keys[0][0] for stage in options.final_arrangements() if stage.keys]
-    return list(map(_marked, values_of(batch.columns[names[-1]]))) if names else [None] * len(batch)
+    return list(map(_marked, values_of(batch.columns[names[-1]]))) if names else [None] * batch.count
 
 
 def _marked(value: Value) -> bytes | None:
@@ -67,14 +67,7 @@ def _fields(
     batch: Batch, options: AggregateOptions, listed: Callable[[Column], list[Any]]
 ) -> list[dict[bytes, Any]]:
     """A field that a document lacks is left out. A null that a stage has computed is shown."""
-    rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
-    for name in sorted(batch.columns, key=lambda name: options.places.get(name, -1)):
-        if name.startswith(b"\0"):
-            continue
-        shows_null = name in options.computed
-        for row, value in zip(rows, listed(batch.columns[name]), strict=True):
-            if value is not None or shows_null:
-                row[name] = value
+    rows = row_loops.field_maps(batch.columns, batch.count, options.places, options.computed, listed)
     if EVERYTHING in batch.columns:
         for row, words in zip(rows, values_of(batch.columns[EVERYTHING]), strict=True):
             _add_missing(row, words or ())

@@ -26,7 +26,7 @@ from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.query.scoring import Scorer
 from shoal.node.modules.search.schema.definition import TEXT, Definition, Field
 from shoal.node.modules.search.showing.styles import Style, Styles
-from shoal.node.modules.search.showing.summaries import fragments, opening
+from shoal.node.modules.search.showing.summaries import MAX_GAP, fragments, opening
 from shoal.node.modules.search.words import shown
 from shoal.plugin import CommandError
 
@@ -136,7 +136,7 @@ class Highlighter:
         self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
         self._initials = {term[:1] for term in numbers}
         self._letters = b"".join({term.removeprefix(STEM_MARK)[:1] for term in numbers})
-        self._needs_positions = any(summary for _, (_, summary) in styled.values())
+        self._exact_gap = MAX_GAP if any(summary for _, (_, summary) in styled.values()) else 0
         self._added_bytes = 0
 
     def apply(self, keys: list[bytes], contents: list[list[bytes] | None], as_arrays: bool) -> None:
@@ -215,10 +215,12 @@ class Highlighter:
             terms = {
                 word: terms[sound] for word in set(words) if (sound := indexed_sound(word)) in terms
             } | terms
-        elif self._needs_positions or (stems is not None and language != b"english") or not _is_latin(text):
+        elif (stems is not None and language != b"english") or not _is_latin(text):
             # In other languages, a stem may begin with another letter than its word.
             words = split_words(text)
-        return marking_loops.find_marks(text, words, self._stop_words, terms, stems, self._letters)
+        return marking_loops.find_marks(
+            text, words, self._stop_words, terms, stems, self._letters, self._exact_gap
+        )
 
 
 def _is_latin(text: bytes) -> bool:
