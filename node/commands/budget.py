@@ -40,7 +40,7 @@ class Budget:
         self._max_work, self._max_size, self._error = work or math.inf, size or math.inf, error
         self._clock: Callable[[], int] | None = None
         self._deadline_ns, self._late = 0, TIMED_OUT
-        self._check_at = min(CHECK_EVERY, self._max_work)
+        self._check_at: float = work if work and work < CHECK_EVERY else CHECK_EVERY
         self.work = 0
         """The units that have been spent."""
         self.size = 0

@@ -179,11 +179,12 @@ class Call:
 
     def shared_data(self, cls: type[D]) -> D:
         """`module_data` as in database 0."""
-        if cls not in self.keyspace.module_data:
+        data = self.keyspace.module_data.get(cls)
+        if data is None:
             if cls not in DATA_CLASSES.values():
                 raise TypeError(f"{cls.__qualname__} is not a registered type")
-            self.keyspace.module_data[cls] = cls()
-        return cast(D, self.keyspace.module_data[cls])
+            data = self.keyspace.module_data[cls] = cls()
+        return data  # type: ignore[return-value]  # `cast` would cost a call
 
     def module_data_changed(self, *, keeps_indexes: bool = False) -> None:
         """Record a change to such data, so that the command is propagated and its indexes are built.

@@ -40,6 +40,8 @@ class Database(StoredKeys):
     def view_hash(self, key: bytes) -> HashValue | LiveFields | None:
         """Read a hash for a query. It only hides expired fields, since deleting them updates each index."""
         value = self.read(key)
+        if type(value) is HashValue:
+            return value
         if isinstance(value, ExpiringHash) and value.expiries.has_due(self.keyspace.now_ms):
             return LiveFields(value, self.keyspace.now_ms) or None
         return value if isinstance(value, HashValue) else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar
 
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots, key_slot
@@ -94,7 +94,7 @@ class StoredKeys(KeyAccess):
 
     def index_of(self, factory: Callable[[], Index]) -> Index:
         """Return an index of the present keys. Do not keep it: a flush or SWAPDB replaces it."""
-        return cast(Index, self.indexes.by_factory[factory])
+        return self.indexes.by_factory[factory]  # type: ignore[return-value]  # `cast` would cost a call
 
     def use_index(self, factory: Callable[[], Index]) -> Index:
         """Like `index_of`, but adds the index if it is missing. It then starts without keys.

@@ -59,7 +59,8 @@ class Encodable:
     @classmethod
     def of_parts(cls, parts: Sequence[bytes]) -> Encodable:
         """They are in the client's protocol already. As a command's whole reply, they are sent unjoined."""
-        reply = cls(lambda protocol: b"".join(parts))
+        reply = object.__new__(cls)
+        reply.encode = lambda protocol: b"".join(parts)
         reply.parts = parts
         return reply
 

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 MIN_ELEMENT_BYTES = len(b"$0\r\n\r\n")
+_NO_LIMITS = KeyLimits()
 
 
 def cluster_wide_id(server: Server, session_id: int) -> int:
@@ -141,7 +142,7 @@ class ServerSession(Session):
 
     @property
     def directive_values(self) -> Mapping[str, Any]:
-        return vars(self.server.config)
+        return self.server.config.__dict__
 
     def change_directive(self, name: str, text: str) -> None:
         try:
@@ -193,13 +194,20 @@ class ServerSession(Session):
             raise CommandError("NOPERM A query for all shards needs access to all keys")
         return self.scope.writable if access is Access.WRITE else self.scope.readable
 
+    def _sees_all_keys(self) -> bool:
+        return not self.restricted and self.scope is None and not self.db.has_hidden_slots
+
     def key_filter(self, *, writes: bool = False) -> KeyTest | None:
+        if self._sees_all_keys():
+            return None
         patterns, db = self._client_patterns(Access.WRITE if writes else Access.READ), self.db
         if self.scope is None:
             return key_test(patterns, (lambda key: not db.is_hidden(key)) if db.has_hidden_slots else None)
         return key_test(patterns, self.scope.key_test(self.server.context))
 
     def key_limits(self, prefixes: Sequence[bytes]) -> KeyLimits:
+        if self._sees_all_keys():
+            return _NO_LIMITS
         patterns, scope, context = self._client_patterns(Access.READ), self.scope, self.server.context
         permits = None if permits_all(patterns, prefixes) else key_test(patterns, None)
         if scope is not None and scope.key_test(context) is not None:
@@ -210,7 +218,7 @@ class ServerSession(Session):
 
     @property
     def can_wait(self) -> bool:
-        return not (self.in_exec or self.is_replay)
+        return not (self.in_exec or self._is_replay)
 
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
         # An invalidation must not overtake the reply that it makes stale.

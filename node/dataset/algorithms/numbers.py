@@ -70,8 +70,18 @@ def require_integer(text: bytes | bytearray, error: str = NOT_AN_INTEGER) -> int
     return number
 
 
+def parse_plain_decimal(text: bytes) -> float | None:
+    """Parse a short number without an exponent, as most are. Return None for any other text."""
+    is_plain = len(text) < _SHORT_FLOAT and text.removeprefix(b"-").replace(b".", b"", 1).isdigit()
+    return float(text) if is_plain else None
+
+
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.dataset.native.integers import parse_integer
+    from shoal.node.dataset.native import integers
+
+    parse_integer = integers.parse_integer
+    require_integer = integers.require_integer
+    parse_plain_decimal = integers.parse_plain_decimal
 
 
 def parse_c_unsigned(text: bytes) -> int | None:
@@ -88,8 +98,8 @@ def parse_float(text: bytes) -> float | None:
 
     Accepts infinity and hexadecimal. Rejects leading spaces, underscores, NaN, overflow and underflow.
     """
-    if len(text) < _SHORT_FLOAT and text.removeprefix(b"-").replace(b".", b"", 1).isdigit():  # most scores
-        return float(text)
+    if (plain := parse_plain_decimal(text)) is not None:
+        return plain
     if len(text) >= _MAX_FLOAT_LENGTH or not _FLOAT.match(text):
         return _parse_hexadecimal(text) if _HEXADECIMAL.match(text) else None
     number = float(text)
@@ -127,7 +137,7 @@ def parse_range_end(text: bytes) -> float | None:
 
 def require_float(text: bytes, error: str = NOT_A_FLOAT) -> float:
     """`parse_float`, or a CommandError with the given text."""
-    number = parse_float(text)
+    number = parse_plain_decimal(text) or parse_float(text)
     if number is None:
         raise CommandError(error)
     return number

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from struct import Struct
 from typing import NamedTuple, Self
 
@@ -52,8 +53,9 @@ class Shape(NamedTuple):
         bits = 8 * layer.size - layer.spare_bits
         return cls(layer.size, bits, layer.count, layer.error, layer.hashes, layer.capacity, layer.exponent)
 
-    @classmethod
-    def planned(cls, capacity: int, error: float, options: int) -> Self:
+    @staticmethod
+    @lru_cache(64)
+    def planned(capacity: int, error: float, options: int) -> Shape:
         per_item = _bits_per_item(error)
         wanted, exponent = capacity * per_item, 0
         if not options & UNROUNDED:  # an old filter
@@ -61,7 +63,7 @@ class Shape(NamedTuple):
             capacity += int(int((1 << exponent) - wanted) / per_item)
             wanted = 1 << exponent
         size = (max(int(wanted), 1) + 63) // 64 * 8
-        return cls(size, 8 * size, 0, error, math.ceil(_LN_2 * per_item), capacity, exponent)
+        return Shape(size, 8 * size, 0, error, math.ceil(_LN_2 * per_item), capacity, exponent)
 
     def checked(self) -> Self:
         require(0 < self.error < 1 and 0 < self.hashes < MAX_HALVINGS, "the error rate")
@@ -124,7 +126,12 @@ class BloomFilter(filter_loops.Bloom, Filter):
 
     @property
     def items(self) -> int:
-        return sum(layer.count for layer in self.layers)
+        count = 0
+        layer: filter_loops.Layer | None = self.newest
+        while layer is not None:
+            count += layer.count
+            layer = layer.older
+        return count
 
     @property
     def scales(self) -> bool:

@@ -28,7 +28,6 @@ from shoal.node.modules.probabilistic.sketch import (
     MAX_FILTER_BYTES,
     TOO_MUCH_WORK,
     UINT32_MAX,
-    as_info,
     budget_for,
     position_of,
     refusal,
@@ -36,7 +35,7 @@ from shoal.node.modules.probabilistic.sketch import (
     work_allowed,
     wrong_count,
 )
-from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
+from shoal.plugin import OK, Call, CommandError, Reply, Status, require_float, require_integer
 
 PER_BIT, PER_UNCACHED_BIT, CACHED_BYTES = 16, 48, 4 << 20
 """Units of work. A larger layer does not stay in the processor's caches."""
@@ -44,11 +43,11 @@ ADDED, FULL = filter_loops.ADDED, filter_loops.FULL
 REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
 """What BF.INFO adds to the size of the bits."""
 INFO_FIELDS = {
-    b"CAPACITY": "Capacity",
-    b"SIZE": "Size",
-    b"FILTERS": "Number of filters",
-    b"ITEMS": "Number of items inserted",
-    b"EXPANSION": "Expansion rate",
+    b"CAPACITY": Status(b"Capacity"),
+    b"SIZE": Status(b"Size"),
+    b"FILTERS": Status(b"Number of filters"),
+    b"ITEMS": Status(b"Number of items inserted"),
+    b"EXPANSION": Status(b"Expansion rate"),
 }
 CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
 MAX_ERROR_RATE = 0.25
@@ -67,7 +66,7 @@ class Plan:
 
     def build(self, call: Call) -> BloomFilter:
         options = UNROUNDED | filter_loops.LONG_HASHES | (0 if self.scales else NONSCALING)
-        error = min(self.error, MAX_ERROR_RATE) if _caps_error_rate(call) else self.error
+        error = MAX_ERROR_RATE if self.error > MAX_ERROR_RATE and _caps_error_rate(call) else self.error
         error *= TIGHTENING if self.scales else 1
         if not error:
             raise CommandError("ERR could not create filter")
@@ -208,6 +207,7 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
             added.append(item)
     if added:
         call.db.changed(key, "bf.add", len(added))
+    if added and call.keyspace.is_propagating:
         call.propagate(b"BF.MADD", key, *added)
     return replies
 
@@ -258,20 +258,24 @@ def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
     if len(wanted) > 1:
         raise wrong_count("bf.info")
     bloom = _existing(call, key)
+    capacity = size = items = 0
     layers = bloom.layers
-    figures: list[Reply] = [
-        min(sum([layer.capacity for layer in layers]), INT64_MAX),
-        REPORTED_FILTER_BYTES + sum([REPORTED_LAYER_BYTES + layer.size for layer in layers]),
-        len(layers),
-        sum([layer.count for layer in layers]),
-        bloom.expansion if bloom.scales else None,
-    ]
-    fields = dict(zip(INFO_FIELDS.values(), figures, strict=True))
+    for layer in layers:
+        capacity += layer.capacity
+        size += REPORTED_LAYER_BYTES + layer.size
+        items += layer.count
+    fields: dict[Status, Reply] = {
+        INFO_FIELDS[b"CAPACITY"]: min(capacity, INT64_MAX),
+        INFO_FIELDS[b"SIZE"]: REPORTED_FILTER_BYTES + size,
+        INFO_FIELDS[b"FILTERS"]: len(layers),
+        INFO_FIELDS[b"ITEMS"]: items,
+        INFO_FIELDS[b"EXPANSION"]: bloom.expansion if bloom.scales else None,
+    }
     if not wanted:
-        return as_info(fields)
+        return fields
     if (name := INFO_FIELDS.get(wanted[0].upper())) is None:
         raise CommandError("Invalid information value")
-    return as_info({name: fields[name]}) if call.protocol == 3 else [fields[name]]
+    return {name: fields[name]} if call.protocol == 3 else [fields[name]]
 
 
 def debug(call: Call, key: bytes) -> Reply:

@@ -21,6 +21,7 @@ from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_i
 
 PER_ROW, PER_MERGED_COUNTER = 25, 8
 """Units of work."""
+_LOG_OF_HALF = array("f", [math.log10(0.5)])[0]
 
 
 def _existing(sketch: CountMinSketch | None) -> CountMinSketch:
@@ -55,7 +56,7 @@ def initbyprob(call: Call, key: bytes, error: bytes, probability: bytes) -> Repl
     _require_new(call, key)
     width = 2 / _fraction(error, "CMS: invalid overestimation value")
     chance = _single(_fraction(probability, "CMS: invalid prob value"))
-    depth = _single(_single(math.log10(chance)) / _single(math.log10(0.5))) if chance else 0
+    depth = _single(_single(math.log10(chance)) / _LOG_OF_HALF) if chance else 0
     return _create(call, key, math.ceil(min(width, 2 * INT64_MAX)), math.ceil(depth))
 
 
@@ -71,7 +72,8 @@ def _create(call: Call, key: bytes, width: int, depth: int) -> Reply:
     require_room(call, size, MAX_SKETCH_BYTES, "CMS: Insufficient memory to create the key")
     call.db.set(key, CountMinSketch(width, depth, 0))
     call.db.changed(key, "cms.init")
-    call.propagate(b"CMS.INITBYDIM", key, b"%d" % width, b"%d" % depth)
+    if call.keyspace.is_propagating:
+        call.propagate(b"CMS.INITBYDIM", key, b"%d" % width, b"%d" % depth)
     return OK
 
 
@@ -117,8 +119,8 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
             raise CommandError("CMS: width/depth is not equal")
         blocks.append(source.counters)
         total += source.total * weights[-1]
-    repeats = len(blocks) - len(set(blocks))
-    budget_for(call, count).spend(repeats * PER_MERGED_COUNTER * sketch.width * sketch.depth)
+    if repeats := len(blocks) - len(set(blocks)):
+        budget_for(call, count).spend(repeats * PER_MERGED_COUNTER * sketch.width * sketch.depth)
     if not 0 <= total <= INT64_MAX or not sketch.set_to_sum(blocks, weights):
         raise CommandError("CMS: MERGE overflow")
     sketch.total = total

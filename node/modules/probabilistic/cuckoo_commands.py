@@ -72,9 +72,9 @@ def _option(options: Sequence[bytes], name: str, default: int, least: int, most:
 
 def _build(call: Call, capacity: int, bucket_size: int, iterations: int, expansion: int) -> CuckooFilter:
     buckets = next_power_of_two(max(capacity // bucket_size, 1))
-    header = Header(0, buckets, 0, 1, bucket_size, iterations, next_power_of_two(expansion))
-    require_room(call, header.size, MAX_FILTER_BYTES, TOO_LARGE)
-    return header.build()
+    require_room(call, buckets * bucket_size, MAX_FILTER_BYTES, TOO_LARGE)
+    table = filter_loops.Table(buckets, bucket_size)
+    return CuckooFilter((table,), 0, 0, iterations, next_power_of_two(expansion))
 
 
 def add(call: Call, key: bytes, item: bytes) -> Reply:
@@ -245,16 +245,16 @@ def _existing(call: Call, key: bytes) -> CuckooFilter:
 
 def info(call: Call, key: bytes) -> Reply:
     cuckoo = _existing(call, key)
-    header = cuckoo.describe()
+    tables = cuckoo.tables
     fields: dict[str, Reply] = {
-        "Size": REPORTED_FILTER_BYTES + REPORTED_TABLE_BYTES * header.tables + cuckoo.size,
-        "Number of buckets": header.buckets,
-        "Number of filters": header.tables,
-        "Number of items inserted": header.items,
-        "Number of items deleted": header.deletes,
-        "Bucket size": header.bucket_size,
-        "Expansion rate": header.expansion,
-        "Max iterations": header.max_iterations,
+        "Size": REPORTED_FILTER_BYTES + REPORTED_TABLE_BYTES * len(tables) + cuckoo.size,
+        "Number of buckets": tables[0].buckets,
+        "Number of filters": len(tables),
+        "Number of items inserted": cuckoo.items,
+        "Number of items deleted": cuckoo.deletes,
+        "Bucket size": tables[0].bucket_size,
+        "Expansion rate": cuckoo.expansion,
+        "Max iterations": cuckoo.max_iterations,
     }
     return as_info(fields)
 

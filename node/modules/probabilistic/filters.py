@@ -37,7 +37,10 @@ class Filter(Sketch):
 
     @property
     def size(self) -> int:
-        return sum(block.size for block in self.blocks())
+        size = 0
+        for block in self.blocks():
+            size += block.size
+        return size
 
     def locate(self, cursor: int) -> tuple[block_loops.Block, int] | None:
         at = cursor - 1

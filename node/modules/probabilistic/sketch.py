@@ -96,7 +96,7 @@ def refusal(call: Call, size: float, limit: int, too_large: str, kept: int = 0) 
 
 
 def require_room(call: Call, size: float, limit: int, too_large: str) -> None:
-    if error := refusal(call, size, limit, too_large):
+    if size > SMALL_BYTES and (error := refusal(call, size, limit, too_large)):
         raise error
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import repeat
 
 from shoal.node.modules.probabilistic.sketch import (
     MAX_SKETCH_BYTES,
@@ -17,12 +18,14 @@ from shoal.node.modules.probabilistic.t_digest import CENTROID_BYTES, MAX_OBSERV
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
 DEFAULT_COMPRESSION, MAX_COMPRESSION = 100, 100_000
+FEW_OBSERVATIONS = 4
 PER_CENTROID = 300
 """The work of merging."""
 REPORTED_BYTES = 8
 """What TDIGEST.INFO adds to the size of the centroids."""
 
 PREFIX = "ERR T-Digest: "
+BAD_VALUE = PREFIX + "error parsing value"
 
 
 def _error(text: str) -> CommandError:
@@ -84,8 +87,9 @@ def add(call: Call, key: bytes, *texts: bytes) -> Reply:
         digest.compress()
         call.propagate(b"TDIGEST.CDF", key, b"0")
         call.propagate(b"TDIGEST.ADD", key, *texts)
-    if len(values) == 1:
-        digest.add_one(values[0])
+    if len(values) <= FEW_OBSERVATIONS:
+        for value in values:
+            digest.add_one(value)
     else:
         digest.add(values, [1.0] * len(values))
     call.db.changed(key, "tdigest.add", len(values))
@@ -167,20 +171,26 @@ def cdf(call: Call, key: bytes, *texts: bytes) -> Reply:
     return list(map(digest.estimates().cdf, values))
 
 
-def rank(call: Call, key: bytes, *texts: bytes, is_reversed: bool = False) -> Reply:
-    digest, values = _read(call, key), [_number(text, "value") for text in texts]
-    estimates = digest.estimates()
-    return [estimates.rank(value, is_reversed) for value in values]
+def rank(call: Call, key: bytes, *texts: bytes) -> Reply:
+    return _ranks_of(_read(call, key), texts, is_reversed=False)
 
 
 def revrank(call: Call, key: bytes, *texts: bytes) -> Reply:
-    return rank(call, key, *texts, is_reversed=True)
+    return _ranks_of(_read(call, key), texts, is_reversed=True)
 
 
-def byrank(call: Call, key: bytes, *texts: bytes, is_reversed: bool = False) -> Reply:
-    digest, ranks = _read(call, key), list(map(_rank, texts))
-    estimates = digest.estimates()
-    return [estimates.by_rank(each, is_reversed) for each in ranks]
+def _ranks_of(digest: TDigest, texts: Sequence[bytes], *, is_reversed: bool) -> Reply:
+    values = [require_float(text, BAD_VALUE) for text in texts]
+    return [*map(digest.estimates().rank, values, repeat(is_reversed))]
+
+
+def byrank(call: Call, key: bytes, *texts: bytes) -> Reply:
+    return _values_at(_read(call, key), texts, is_reversed=False)
+
+
+def _values_at(digest: TDigest, texts: Sequence[bytes], *, is_reversed: bool) -> Reply:
+    ranks = [_rank(text) for text in texts]
+    return [*map(digest.estimates().by_rank, ranks, repeat(is_reversed))]
 
 
 def _rank(text: bytes) -> int:
@@ -190,7 +200,7 @@ def _rank(text: bytes) -> int:
 
 
 def byrevrank(call: Call, key: bytes, *texts: bytes) -> Reply:
-    return byrank(call, key, *texts, is_reversed=True)
+    return _values_at(_read(call, key), texts, is_reversed=True)
 
 
 def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Reply:

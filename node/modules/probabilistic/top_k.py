@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from operator import itemgetter
 from struct import Struct
 from typing import Self
 
@@ -29,8 +30,10 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
 
     def ranking(self) -> list[tuple[bytes, int]]:
         """Return the items with their counts, the most frequent first."""
-        entries = [(name or b"", self.heap.word(2 * entry + 1)) for entry, name in enumerate(self.names)]
-        return sorted((entry for entry in entries if entry[1]), key=lambda entry: -entry[1])
+        counts = map(self.heap.word, range(1, 2 * len(self.names), 2))
+        entries = [(name or b"", count) for name, count in zip(self.names, counts, strict=True) if count]
+        entries.sort(key=itemgetter(1), reverse=True)
+        return entries
 
     def copied(self) -> Self:
         copy = type(self)(len(self.names), self.width, self.depth, self.decay)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
 
 from shoal.node.modules.probabilistic.sketch import (
     MAX_SKETCH_BYTES,
@@ -82,7 +83,8 @@ def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
     replies: list[Reply] = []
     refused: list[Reply] = []
     try:
-        for item, increment in zip(pairs[::2], pairs[1::2], strict=True):
+        for at in range(0, len(pairs), 2):
+            item, increment = pairs[at : at + 2]
             amount, draws = _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT), sketch.draws
             if PER_DRAW * amount * sketch.depth > left:  # it may wear down a count in each row
                 raise CommandError(TOO_MUCH_WORK)
@@ -111,7 +113,7 @@ def list_items(call: Call, key: bytes, *options: bytes) -> Reply:
     if options and not b"WITHCOUNT".startswith(options[0].upper()):
         raise CommandError("WITHCOUNT keyword expected")
     ranking = _existing(call.db.read_as(key, TopK)).ranking()
-    return [part for entry in ranking for part in entry] if options else [name for name, _ in ranking]
+    return list(chain.from_iterable(ranking)) if options else [name for name, _ in ranking]
 
 
 def info(call: Call, key: bytes) -> Reply:

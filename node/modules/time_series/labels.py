@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import filterfalse
@@ -102,32 +103,41 @@ class LabelIndex(KeyIndex):
         """Return the keys that pass all filters. The matcher with the fewest keys gives the candidates."""
         narrowest = filters[0]
         if len(filters) > 1:
-            narrowest = min([each for each in filters if each.is_matcher], key=self._count_of)
+            narrowest = self._narrowest(filters)
         elif narrowest.label is not None:
             return sorted(self._keys.get(narrowest.label, ()))
         sets = self._sets_of(narrowest)
         keys: Collection[bytes] = sets[0] if len(sets) == 1 else set().union(*sets)
         if len(filters) == 1:
             return sorted(keys)
-        budget = Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS)
+        budget = Budget(work=FREE_LABELS, error=_TOO_MANY_FILTERS) if len(filters) > FREE_FILTERS else None
         for done, each in enumerate(filters):
             if each is narrowest:
                 continue
             if each.label is not None:
-                if done >= FREE_FILTERS:
+                if budget and done >= FREE_FILTERS:
                     budget.spend(len(keys))
                 having = self._keys.get(each.label, ())
                 keys = list((filter if each.is_wanted else filterfalse)(having.__contains__, keys))
             else:
-                if done >= FREE_FILTERS:
+                if budget and done >= FREE_FILTERS:
                     budget.spend(len(keys) + sum(map(len, map(self._labels.__getitem__, keys))))
                 keys = [key for key in keys if each.allows(self._labels[key])]
         return sorted(keys)
 
-    def _count_of(self, matcher: Filter) -> int:
-        return sum(map(len, self._sets_of(matcher)))
+    def _narrowest(self, filters: Sequence[Filter]) -> Filter:
+        """Return the matcher with the fewest keys."""
+        narrowest = filters[0]
+        fewest = math.inf
+        for each in filters:
+            if each.is_matcher and (count := sum(map(len, self._sets_of(each)))) < fewest:
+                narrowest = each
+                fewest = count
+        return narrowest
 
     def _sets_of(self, matcher: Filter) -> list[set[bytes]]:
+        if matcher.label in self._keys:
+            return [self._keys[matcher.label]]
         return [keys for value in matcher.values or () if (keys := self._keys.get((matcher.name, value)))]
 
 

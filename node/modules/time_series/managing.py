@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import Any
 
+from shoal.node.modules.parse_cache import ParseCache
 from shoal.node.modules.time_series import declarations
 from shoal.node.modules.time_series.directive_checks import parse_compaction_policy, parse_difference
 from shoal.node.modules.time_series.labels import Labels
@@ -141,8 +142,11 @@ def _in_same_slot(key: bytes) -> bytes:
     return b"{%b}" % key
 
 
+_ALTERATIONS = ParseCache(lambda words: _parse_settings(Options("ts.alter", words)))
+
+
 def alter(call: Call, key: bytes, *words: bytes) -> Reply:
-    settings = _parse_settings(Options("ts.alter", words))
+    settings = _ALTERATIONS[words]
     _apply(changed_series(call.db, key), settings)
     call.db.changed(key, "ts.alter")
     return OK
@@ -156,8 +160,9 @@ def refresh_cluster(call: Call, *ignored: bytes) -> Reply:
 # --- rules ---------------------------------------------------------------------------------------------
 
 
-def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
-    options, db = Options("ts.createrule", words), call.db
+def _parse_rule(words: tuple[bytes, ...]) -> tuple[int, int, int]:
+    """Return the aggregator, the duration of a bucket and the alignment."""
+    options = Options("ts.createrule", words)
     if len(words) > 4 or b"AGGREGATION" not in options:
         raise wrong_arity(options.command)
     (kind, *more_kinds), duration = options.aggregation()
@@ -165,6 +170,15 @@ def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
         raise CommandError("ERR TSDB: CREATERULE requires exactly one aggregation type")
     rest = options.after(b"AGGREGATION")[2:]
     alignment = require_time(rest[0], "ERR TSDB: Couldn't parse alignTimestamp") if rest else 0
+    return kind, duration, alignment
+
+
+_RULES = ParseCache(_parse_rule)
+
+
+def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
+    kind, duration, alignment = _RULES[words]
+    db = call.db
     if key == name:
         raise CommandError("ERR TSDB: the source key and destination key should be different")
     source, destination = _ends_of_new_rule(db, key, name)

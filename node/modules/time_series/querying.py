@@ -59,6 +59,8 @@ _FILTERS = ParseCache(parse_filters)
 
 def query_index(call: Call, *words: bytes) -> Reply:
     filters = _FILTERS[words]
+    if not call.is_clustered:
+        return SetReply([key for key, _ in _matching(call, filters)])
     return call.ask_shards(
         ShardQuery(
             command=(b"TS.QUERYINDEX", *words),
@@ -78,7 +80,9 @@ class ShownLabels(NamedTuple):
     def of(self, labels: Labels) -> Sequence[tuple[bytes, bytes | None]]:
         if not self.names:
             return labels if self.has_all else ()
-        found = {label[0].lower(): label for label in reversed(labels)}
+        found = {}
+        for label in reversed(labels):
+            found[label[0].lower()] = label
         return [found.get(name.lower(), (name, None)) for name in self.names]
 
 

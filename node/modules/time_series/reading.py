@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from shoal.node.modules.time_series.compaction import open_bucket
 from shoal.node.modules.time_series.empty_buckets import EmptyBuckets
 from shoal.node.modules.time_series.loops import bucket_loops, chunk_loops, sample_text_loops
@@ -14,6 +16,7 @@ from shoal.node.modules.time_series.series import Series, as_series
 from shoal.plugin import Call, CommandError, Encodable, Reply, Status
 
 _RANGE, _REVRANGE = RangeParser("ts.range", is_reversed=False), RangeParser("ts.revrange", is_reversed=True)
+_plain_name = cache(Status)
 
 
 def get(call: Call, key: bytes, *words: bytes) -> Reply:
@@ -88,4 +91,4 @@ def _describe_chunk(chunk: chunk_loops.Chunk) -> Reply:
 
 
 def _with_plain_names(fields: dict[bytes, Reply]) -> Reply:
-    return {Status(name): value for name, value in fields.items()}
+    return {_plain_name(name): value for name, value in fields.items()}

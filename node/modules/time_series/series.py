@@ -128,7 +128,9 @@ class Series(ModuleValue):
         total = _BYTES_PER_SERIES + len(self.name) + len(self.source or b"")
         for name, value in self.labels:
             total += _BYTES_PER_LABEL + len(name) + len(value)
-        self.own_bytes = total + _BYTES_PER_RULE * len(self.rules) + sum(map(len, self.rules))
+        if self.rules:
+            total += _BYTES_PER_RULE * len(self.rules) + sum(map(len, self.rules))
+        self.own_bytes = total
 
     def memory_bytes(self) -> int:
         timeline = self.timeline

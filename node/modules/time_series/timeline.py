@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from math import isnan
 from operator import attrgetter
 from typing import TypeAlias
@@ -27,6 +27,7 @@ Samples: TypeAlias = "tuple[array[int], array[float]]"
 """Timestamps and their values."""
 
 _first_time, _last_time = attrgetter("first_time"), attrgetter("last_time")
+_count: Callable[[chunk_loops.Chunk], int] = attrgetter("count")
 _NO_TIMES, _NO_VALUES = array("Q"), array("d")
 
 
@@ -105,11 +106,14 @@ class Timeline:
             kept.append(chunk_loops.Chunk(self.tail.size, self.tail.is_compressed))
         if touched:
             self._replace(start, end, kept)
-        return sum(chunk.count for chunk in touched) - sum(chunk.count for chunk in kept)
+        return sum(map(_count, touched)) - sum(map(_count, kept))
 
 
 def _bytes_of(chunks: list[chunk_loops.Chunk]) -> int:
-    return sum([CHUNK_OVERHEAD + (chunk.bits >> 3) for chunk in chunks])
+    size = 0
+    for chunk in chunks:
+        size += CHUNK_OVERHEAD + (chunk.bits >> 3)
+    return size
 
 
 def bounded(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
@@ -182,4 +186,4 @@ class Reader(range_loops.ChunkReader):
     def count(self) -> int:
         index = range_loops.index_of(self.chunks, self.earliest)
         expired = bisect_left(self.decoded(index)[0], self.earliest) if self.earliest else 0
-        return sum(chunk.count for chunk in self.chunks[index:]) - expired
+        return sum(map(_count, self.chunks[index:])) - expired
