@@ -110,7 +110,7 @@ def _text_at(path: Path, root: Node) -> bytes:
 
 def _as_list(matches: Sequence[Node]) -> bytes:
     if len(matches) == 1:
-        return b"[%b]" % matches[0]
+        return b"[%b]" % bytes(matches[0])
     _check_size(matches)
     if len(matches) <= _JOINED_AT_ONCE:
         return b"[%b]" % text_loops.joined(matches)

@@ -264,7 +264,7 @@ def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
         capacity += layer.capacity
         size += REPORTED_LAYER_BYTES + layer.size
         items += layer.count
-    fields: dict[Status, Reply] = {
+    fields: dict[bytes, Reply] = {
         INFO_FIELDS[b"CAPACITY"]: min(capacity, INT64_MAX),
         INFO_FIELDS[b"SIZE"]: REPORTED_FILTER_BYTES + size,
         INFO_FIELDS[b"FILTERS"]: len(layers),
