@@ -338,11 +338,14 @@ def _patience_ms(context: Context) -> int:
 
 
 def _is_active(context: Context, node_id: str) -> bool:
-    """A primary that is back stays marked FAIL for a while, and competes all the same."""
+    """Whether a node is not failing, or has answered one of our last few polls.
+
+    A primary that is back stays marked FAIL for a while, and competes all the same.
+    """
     node = context.view.nodes.get(node_id)
     if node is None or not node.is_failing:
         return node is not None
-    return not node.refused_ms and context.now_ms < node.data_received_ms + MINIMUM_PATIENCE_MS
+    return not node.refused_ms and context.now_ms < node.data_received_ms + exchange.retry_ms(context)
 
 
 def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> bool:

@@ -4,6 +4,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.bus.messages import MessageType
+from shoal.cluster.membership import exchange
 from shoal.node.server.durable import confirmations
 from tests.sim.durable.test_durable import (
     KEY,
@@ -62,15 +63,22 @@ def test_a_replaced_primary_that_takes_its_slots_back_is_replaced_again():
     cluster.run_until(lambda: serving(cluster) == ["confirmed"], "the write is served", every_ms=500)
 
 
-def test_nodes_that_have_marked_each_other_as_failed_do_not_outbid_each_other_without_pause():
+@pytest.mark.parametrize("retry_ms_per_node", [100, 10_000], ids=["small", "as in a large cluster"])
+def test_nodes_that_have_marked_each_other_as_failed_do_not_outbid_each_other_without_pause(
+    monkeypatch, retry_ms_per_node
+):
     cluster, primary, replica = durable_cluster(1, cluster_node_timeout=15000)
+    monkeypatch.setattr(exchange, "RETRY_MS_PER_NODE", retry_ms_per_node)
     replica.cluster.dropped_message_type = MessageType.FAILOVER_AUTH_ACK
     primary.cluster.dropped_message_type = MessageType.PONG
     for view, peer in ((replica.view, primary), (primary.view, replica)):
         view.set_failure(view.nodes[peer.id], fail=True)
         view.nodes[peer.id].failed_at_ms = cluster.scheduler.now
     cluster.run(1000)
-    assert 1 < replica.view.promised_term.number < 5
+    term = replica.view.promised_term
+    assert 1 < term.number < 5
+    cluster.run(2500)  # a rival gets at least a quarter of the node timeout
+    assert replica.view.promised_term == term
 
 
 # --- turning the mode on and off -----------------------------------------------------------------------
