@@ -65,12 +65,12 @@ async def run_fix(
     data.
     """
     async with open_cluster(seed, credentials) as cluster:
-        rescue = await _plan_rescue(cluster, printer) if with_unreachable else lost_nodes.Rescue()
-        if rescue.sentences and not dry_run:
+        recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
+        if recovery.sentences and not dry_run:
             if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
                 printer.document(_document(cluster.view, check(cluster.view), [], 0))
                 return 1
-            await lost_nodes.carry_out(cluster, rescue)
+            await lost_nodes.apply_recovery(cluster, recovery)
         await _wait_until_stable(cluster, printer, options)
         diagnose = partial(_diagnose, cluster, printer, search_multiple_owners, discard_strays)
         repairs = await diagnose()
@@ -78,20 +78,24 @@ async def run_fix(
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
             _refuse_with_unreachable(cluster.view, printer, repairs)
             return 1
-        rescued = rescue.slots if dry_run else 0
-        repairs = [repair for repair in repairs if not rescued >> repair.slot & 1]
+        recovered = recovery.slots if dry_run else 0
+        repairs = [repair for repair in repairs if not recovered >> repair.slot & 1]
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
         warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
-            outages = await _check_service(cluster, printer, has_acted=bool(rescue.sentences) and not dry_run)
+            outages = await _check_service(
+                cluster, printer, has_acted=bool(recovery.sentences) and not dry_run
+            )
             health = check(cluster.view)
             printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
             return 0 if health.sound and not (repairs or outages) else 1
         if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
             return 1
-        left, keys_moved, conflicts = repairs, 0, list[Conflict]()
+        left = repairs
+        keys_moved = 0
+        conflicts: list[Conflict] = []
         try:
             for _ in range(_MAX_ROUNDS):
                 doable = [repair for repair in left if with_unreachable or not repair.lost]
@@ -179,15 +183,15 @@ async def _warn_of_strays(
     return warning
 
 
-async def _plan_rescue(cluster: Cluster, printer: Printer) -> lost_nodes.Rescue:
+async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recovery:
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
     await lost_nodes.require_down(cluster)
-    rescue = await lost_nodes.plan_rescue(cluster)
-    if rescue.sentences:
+    recovery = await lost_nodes.plan_recovery(cluster)
+    if recovery.sentences:
         printer.step("Plan for the absent nodes:")
-    for sentence in rescue.sentences:
+    for sentence in recovery.sentences:
         printer.line(sentence)
-    return rescue
+    return recovery
 
 
 async def _diagnose(
@@ -322,7 +326,8 @@ async def _repair(
         printer.error(str(failure))
         for detail in failure.details:
             printer.line(f"   {detail}")
-    done, keys = repairer.slots_repaired, repairer.keys_moved
+    done = repairer.slots_repaired
+    keys = repairer.keys_moved
     if repairs:
         (printer.warning if repairer.failures else printer.ok)(
             f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}."

@@ -1,5 +1,9 @@
-"""Explains a survey in plain words. Only settings.py does I/O.
+"""Turns a survey, which is one reading of every node, into findings for `shoal why` and the dashboard.
 
-Start with rules.py, which lists the rules. Each takes the survey and yields a finding.py for each problem.
-subjects.py selects what concerns one node, slot or key.
+1. rules.py runs the rules. Each compares the nodes, and yields a `Finding` for each problem. Start here.
+2. node_conditions.py adds the conditions that the nodes report about themselves.
+3. root_cause.py puts the root cause first, and chooses the one command to run.
+4. subjects.py selects what concerns one node, slot or key.
+
+Only settings.py does I/O.
 """

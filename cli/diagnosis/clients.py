@@ -45,6 +45,7 @@ _EXPLANATIONS = {
 
 
 def refused_now(survey: Survey) -> Iterator[Finding]:
+    """Warn of a client that has got MOVED or CROSSSLOT in several of the last rounds."""
     by_node = [[each.counts for each in reversed(reading.activities)] for reading in survey.live.values()]
     rounds = list(zip_longest(*by_node, fillvalue=Counts()))
     for code in _EXPLANATIONS:
@@ -69,7 +70,10 @@ def may_be_refusing(survey: Survey) -> bool:
 
 
 def refused_earlier(survey: Survey, known: Sequence[Finding]) -> Iterator[Finding]:
-    """For a client that has given up by now. Only Shoal's events can show that no slot has ever moved."""
+    """Warn of a client that has given up by now, from the nodes' total error counts.
+
+    MOVED counts only if no slot has ever moved, which only Shoal's events can show.
+    """
     readings = survey.live.values()
     errors = sum((reading.counts.errors for reading in readings), Counter[str]())
     calls = sum((reading.counts.calls for reading in readings), Counter[str]())
@@ -105,10 +109,11 @@ def _is_settled(survey: Survey, seconds: float) -> bool:
 
 
 def _last_change(reading: Reading) -> float:
+    """Return when a node last saw slots or keys move."""
     recorded = (event.last for event in reading.events or () if _is_change_of_owner(event.note))
     return max(reading.owners_changed_at, reading.keys_moved_at, *recorded)
 
 
 def _is_change_of_owner(note: Note) -> bool:
-    """Slots are claimed when a cluster is formed. That redirects no client."""
+    """Whether an event makes nodes redirect clients. The first claim of an unowned slot does not."""
     return note.kind is Kind.FAILOVER or (note.kind is Kind.SLOTS and Tag.CLAIMED not in note.tags)

@@ -1,4 +1,4 @@
-"""Why no replica takes over, or could."""
+"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ _ELECTION_TIMEOUTS = 5
 
 
 def lost_majority(survey: Survey) -> Iterator[Finding]:
+    """Report the nodes that reach no quorum of the voters: a minority partition, or the whole cluster."""
     voters = survey.voters
     noun = "primaries" if voters == survey.owners else "voters"
     quorum = len(voters) // 2 + 1
@@ -221,7 +222,9 @@ def _validity_seconds(reading: Reading) -> float:
 
 
 def _age_of_data(reading: Reading) -> str:
-    seconds, limit = reading.number("master_link_down_since_seconds"), _validity_seconds(reading)
+    """Say how long a replica has been disconnected, and what its limit is."""
+    seconds = reading.number("master_link_down_since_seconds")
+    limit = _validity_seconds(reading)
     if seconds < int(limit):
         return "It has not been in sync with this primary since it started"
     allowed = f", and cluster-replica-validity-factor allows {duration(limit)}" if limit else ""
@@ -229,7 +232,7 @@ def _age_of_data(reading: Reading) -> str:
 
 
 def not_serving(survey: Survey) -> Iterator[Finding]:
-    """For a cluster that is down although no other rule says why."""
+    """Report CLUSTERDOWN. This is the fallback for an outage that no other rule explains."""
     if waiting := [member for member, reading in survey.live.items() if not reading.is_ok]:
         yield Finding(
             "not-serving",

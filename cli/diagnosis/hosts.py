@@ -22,6 +22,7 @@ _DISK_STATUS = {
 
 
 def disk_errors(survey: Survey) -> Iterator[Finding]:
+    """Report the nodes that cannot write their AOF, a snapshot or nodes.conf."""
     for member, reading in survey.live.items():
         has_failed_snapshot = reading.fields.get("rdb_last_bgsave_status") == "err"
         errors = [
@@ -37,10 +38,12 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
         if member.slots:
             evidence += reading.recent(Kind.NO_ELECTION, member.id)[-1:]  # why it has not failed over
         if any(Tag.NO_SPACE in note.tags for note in errors):
-            cause, summary = "disk-full", f"The disk of {member} is full."
+            cause = "disk-full"
+            summary = f"The disk of {member} is full."
             advice = "Free space in its data directory. The node needs no restart."
         else:
-            cause, summary = "disk-error", f"{member} cannot write to its disk."
+            cause = "disk-error"
+            summary = f"{member} cannot write to its disk."
             advice = "Check the free space and the permissions of its data directory. Its log has the error."
         if has_failed_snapshot:
             advice += " Then send it BGSAVE."
@@ -52,6 +55,7 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
 
 
 def full_memory(survey: Survey) -> Iterator[Finding]:
+    """Report the primaries that have reached maxmemory, and may not evict."""
     for member, reading in survey.live.items():
         used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
         limit = reading.number("maxmemory")
@@ -71,22 +75,31 @@ def full_memory(survey: Survey) -> Iterator[Finding]:
 
 
 def wrong_clocks(survey: Survey) -> Iterator[Finding]:
-    """Clocks are compared with the median of the nodes, because the tool's own clock may be wrong too."""
+    """Report clock skew, and clocks that were set back.
+
+    The reference is the median of the nodes, because the tool's own clock may be wrong too.
+    """
     offsets = {member: each.clock - each.time for member, each in survey.live.items() if each.clock}
-    usual = median_high(offsets.values()) if offsets else 0
+    median = median_high(offsets.values()) if offsets else 0
     tolerance = CLOCK_TOLERANCE_SECONDS + max((each.round_trip for each in survey.live.values()), default=0)
     for member, reading in survey.live.items():
-        skew = offsets.get(member, usual) - usual
+        skew = offsets.get(member, median) - median
         jumps = reading.recent_notes(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
         evidence = [note.text for note in jumps]
         if abs(skew) > tolerance:
             evidence.append(f"It is {duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} other nodes")
         if skew > tolerance:
-            cause, state, effect = "clock-ahead", "is ahead", "early"
+            cause = "clock-ahead"
+            state = "is ahead"
+            effect = "early"
         elif any(Tag.SET_BACK in note.tags for note in jumps):
-            cause, state, effect = "clock-set-back", "was set back", "late"
+            cause = "clock-set-back"
+            state = "was set back"
+            effect = "late"
         elif skew < -tolerance:
-            cause, state, effect = "clock-set-back", "is behind", "late"
+            cause = "clock-set-back"
+            state = "is behind"
+            effect = "late"
         else:
             continue
         yield Finding(

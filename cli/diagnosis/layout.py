@@ -45,8 +45,8 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
     summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
     command = ""
     last_resort = None
-    if outsiders := _outsiders(survey):
-        evidence = [f"{member} takes no part in the layout" for member in outsiders] + evidence
+    if unsupported := _unsupported_nodes(survey):
+        evidence = [f"{member} takes no part in the layout" for member in unsupported] + evidence
         advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
     elif state == "paused":
         command = shell_command("call", survey.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
@@ -75,8 +75,8 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
     )
 
 
-def _outsiders(survey: Survey) -> list[Member]:
-    """From version 0.3 on, a member reports the layout even if it lacks the directive."""
+def _unsupported_nodes(survey: Survey) -> list[Member]:
+    """Return the nodes that cannot take part in a layout: Redis, Valkey, and Shoal before 0.3."""
     return [
         member
         for member, reading in survey.live.items()
@@ -86,12 +86,13 @@ def _outsiders(survey: Survey) -> list[Member]:
 
 def _is_migrating(survey: Survey) -> bool:
     """Whether slots move, and nothing is known to hold them up."""
-    live, jobs = {member.id for member in survey.live}, survey.migrations
+    live = {member.id for member in survey.live}
+    jobs = survey.migrations
     return bool(jobs) and all({job.source, job.target} <= live and not job.message for job in jobs)
 
 
 def _last_failures(survey: Survey) -> list[str]:
-    """While a migration is repeated, the plan no longer says why the last attempt has failed."""
+    """Return the errors of the migrations that are being retried. The plan does not show them meanwhile."""
     ended = [job for reading in survey.live.values() for job in reading.migrations if job.state == "failed"]
     return [
         job.message

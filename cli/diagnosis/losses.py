@@ -27,6 +27,7 @@ _EVENTS = (
 
 
 def lost_keys(survey: Survey) -> Iterator[Finding]:
+    """Warn of recent events that may have lost keys, and of backups that a replica made before a sync."""
     for member, reading in survey.live.items():
         for cause, kind, tag, advice in _EVENTS:
             if notes := reading.recent(kind, member.id, MEMORY_SECONDS, tag=tag):
@@ -44,7 +45,10 @@ def lost_keys(survey: Survey) -> Iterator[Finding]:
 
 
 def crowded_zones(survey: Survey) -> Iterator[Finding]:
-    """A node that is down does not tell its zone. And to use only one zone is a choice."""
+    """Warn if the loss of one availability zone would stop a shard or the cluster.
+
+    This needs every node's zone, so all must answer. Using a single zone is the operator's choice.
+    """
     zones = {each.node.address: each.fields.get("availability_zone", "") for each in survey.live.values()}
     zones = {address: zone for address, zone in zones.items() if zone}
     is_spread = survey.is_cluster and len(zones) == len(survey.members) and len(set(zones.values())) > 1

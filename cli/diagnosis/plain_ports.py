@@ -12,7 +12,11 @@ from shoal.cluster.slot_sets import ALL_SLOTS
 
 
 def closed_plain_ports(survey: Survey, closed: Mapping[int, Address], asked: int | None) -> Iterator[Finding]:
-    """`closed` has them by usual port. The one that the user has `asked` about affects all keys."""
+    """Report the plain ports, or proxy ports, of local nodes that are down.
+
+    `closed` maps a node's client port to its plain port. The one that the user has `asked` about is a problem
+    for all keys, and any other is a warning.
+    """
     for member in survey.members.values():
         if member.is_local and member.reading is None and (address := closed.get(member.announced.port)):
             yield Finding(

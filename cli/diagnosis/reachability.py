@@ -32,7 +32,7 @@ def is_down(survey: Survey, member: Member) -> bool:
 
 
 def has_exited(survey: Survey, member: Member) -> bool:
-    """Whether its process is not running."""
+    """Whether a node's process is not running, as opposed to hung or partitioned."""
     return ("Connection refused" in str(member.failure) or bool(member.stranger)) and is_down(survey, member)
 
 
@@ -69,11 +69,16 @@ def abandon(survey: Survey, *, also_lost: int = 0) -> LastResort:
 
 
 def _refuses(member: Member) -> bool:
+    """Whether the node has answered the tool with an error, which proves that it runs."""
     return member.failure is not None and not isinstance(member.failure, ConnectionLostError)
 
 
 def _hears(peer: Reading, member: Member) -> bool:
-    """A node that answers no ping is not suspected as long as its own packets arrive."""
+    """Whether a peer receives packets from a node.
+
+    That is so if its pings are answered, or if it does not suspect the node although a ping has timed out.
+    Only the node's own packets can prevent that suspicion.
+    """
     if peer.has_flagged(member.id, ["fail", "fail?", "noaddr"]):
         return False
     silence = peer.silence(member.id)
@@ -87,6 +92,7 @@ def has_wrong_address(survey: Survey, member: Member) -> bool:
 
 
 def _symptom(member: Member) -> str:
+    """Say what happened when the tool tried to read a node."""
     if member.stranger:
         return f"Another node answers at {member.announced}: its id starts with {member.stranger[:8]}"
     if member.failure is None:
@@ -95,6 +101,7 @@ def _symptom(member: Member) -> str:
 
 
 def wrong_addresses(survey: Survey) -> Iterator[Finding]:
+    """Report the running nodes that clients cannot reach at their announced address."""
     prefix = "cluster" if survey.is_cluster else "replica"
     for member in survey.members.values():
         if has_wrong_address(survey, member):
@@ -114,6 +121,7 @@ def wrong_addresses(survey: Survey) -> Iterator[Finding]:
 
 
 def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
+    """Report the nodes that are down, and those that run but do not answer the tool."""
     for member in survey.members.values():
         is_unread = member.failure is None and not member.stranger and member.line.is_addressable
         if member.reading is not None or is_unread or has_wrong_address(survey, member):
@@ -190,7 +198,10 @@ def _go_on_without(survey: Survey, member: Member) -> LastResort | None:
 
 
 def broken_bus_links(survey: Survey) -> Iterator[Finding]:
-    """The node that most peers miss is reported first, and also explains the links in the other direction."""
+    """Report the running nodes that do not answer their peers' pings.
+
+    The node that most peers miss comes first. Its finding also covers the links in the other direction.
+    """
     missed_by = {
         member: [peer for peer, reading in survey.peers_of(member).items() if reading.misses(member.id)]
         for member in survey.live
@@ -204,18 +215,22 @@ def broken_bus_links(survey: Survey) -> Iterator[Finding]:
 
 
 def _broken_bus(survey: Survey, member: Member, peers: list[Member]) -> Finding:
+    """Tell a wrong secret or a TLS error from a blocked port, by the errors that both sides recorded."""
     errors = [note for peer in peers for note in survey.live[peer].recent_notes(Kind.BUS, member.id)]
     errors += survey.live[member].recent_notes(Kind.BUS, peers[0].id)
     tags = {tag for note in errors for tag in note.tags}
     if Tag.WRONG_SECRET in tags:
-        cause, summary = "wrong-password", f"{member} and its peers do not have the same cluster-secret."
+        cause = "wrong-password"
+        summary = f"{member} and its peers do not have the same cluster-secret."
         advice = "Set the same cluster-secret on all nodes."
     elif Tag.TLS in tags:
-        cause, summary = "bus-tls", f"TLS fails between {member} and its peers."
+        cause = "bus-tls"
+        summary = f"TLS fails between {member} and its peers."
         advice = "Check tls-cluster, the certificates and their CA on both sides."
     else:
         port = survey.live[peers[0]].lines[member.id].bus_port
-        cause, summary = "bus-blocked", f"{member} is running, but its bus port {port} is blocked."
+        cause = "bus-blocked"
+        summary = f"{member} is running, but its bus port {port} is blocked."
         advice = (
             f"Allow TCP to port {port} from all nodes. If it is open, check cluster-announce-bus-port, "
             "tls-cluster and the network between them."
@@ -246,11 +261,14 @@ def _broken_primary_links(survey: Survey) -> Iterator[Finding]:
         evidence = [note.text for note in errors]
         is_refused = any(Tag.LOGIN_REFUSED in note.tags for note in errors)
         if reading.events is None and primary.reading and primary.reading.refuses_logins:
-            is_refused, evidence = True, [f"The link is down, and {primary} keeps refusing logins"]
+            is_refused = True
+            evidence = [f"The link is down, and {primary} keeps refusing logins"]
         if is_refused:
-            cause, summary = "wrong-password", f"{replica} has the wrong password for its primary {primary}."
+            cause = "wrong-password"
+            summary = f"{replica} has the wrong password for its primary {primary}."
             advice = "Set masterauth and masteruser to a login of the primary. Do so on all nodes."
         else:
-            cause, summary = "replica-link-down", f"{replica} is not connected to its primary {primary}."
+            cause = "replica-link-down"
+            summary = f"{replica} is not connected to its primary {primary}."
             advice = "If this lasts, check the replica's log, masterauth, tls-replication and the network."
         yield Finding(cause, summary, [*evidence, "It receives no writes"], advice, [replica.id])

@@ -36,10 +36,11 @@ _RULES = (
     clients.refused_now,
 )
 _ROUNDS_KEPT = 30
-_AROUND_A_RESTART = ("wrong-address", "bus-blocked")
+_RESTART_ARTIFACTS = ("wrong-address", "bus-blocked")
 
 
 def diagnose(survey: Survey) -> list[Finding]:
+    """Return all findings of one survey, including those that may be transient."""
     findings = with_node_conditions(survey, [finding for rule in _RULES for finding in rule(survey)])
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(survey)
@@ -60,9 +61,10 @@ class Diagnosis:
         self._rounds: deque[list[Finding]] = deque(maxlen=_ROUNDS_KEPT)
 
     def update(self, survey: Survey) -> None:
-        """Call this once for each round."""
-        findings, back = diagnose(survey), min(survey.age + 1, _ROUNDS_KEPT)
-        earlier = self._rounds[-back] if back <= len(self._rounds) else []
+        """Diagnose the survey of a new round, and keep the findings that an independent one has shown too."""
+        findings = diagnose(survey)
+        rounds_back = min(survey.age + 1, _ROUNDS_KEPT)
+        earlier = self._rounds[-rounds_back] if rounds_back <= len(self._rounds) else []
         confirmed = [new for new in findings if any(_is_confirmed(new, old) for old in earlier)]
         self.lasting = root_cause.rank(survey, confirmed)
         self.is_certain = len(self.lasting) == len(findings)
@@ -70,16 +72,18 @@ class Diagnosis:
 
 
 def _is_confirmed(new: Finding, old: Finding) -> bool:
-    """A node's trouble may change its cause, because the later survey can see more.
+    """Whether an earlier finding shows the same problem.
 
-    But a node that dies or starts during a survey seems to have a wrong address or a blocked port.
+    The cause of a node's problem may differ, because the later survey can see more. The exceptions are a
+    wrong address and a blocked port: a node that dies or starts during a survey looks like that once.
     """
     if new.slots:
         return new.cause == old.cause and bool(new.slots & old.slots)
-    may_change = new.cause not in _AROUND_A_RESTART and not (old.slots or old.is_warning)
+    may_change = new.cause not in _RESTART_ARTIFACTS and not (old.slots or old.is_warning)
     return (new.cause == old.cause or may_change) and not {*new.nodes}.isdisjoint(old.nodes)
 
 
 def with_sentences(finding: Finding, survey: Survey) -> Finding:
+    """Format the evidence for display: addresses instead of IDs, full stops, and no duplicates."""
     sentences = (f"{survey.with_names(text).rstrip('.')}." for text in finding.evidence if text)
     return replace(finding, evidence=list(dict.fromkeys(sentences)))

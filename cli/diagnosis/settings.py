@@ -21,6 +21,7 @@ _ALL_ADDRESSES = {b"*", b"0.0.0.0", b"::*", b"::"}
 
 
 async def examine_settings(survey: Survey, credentials: Credentials) -> list[Finding]:
+    """Read the settings of all nodes, and return warnings about differences and risky values."""
     links: dict[str, Client] = {}
     async with AsyncExitStack() as stack:
 

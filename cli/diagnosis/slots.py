@@ -28,6 +28,7 @@ def is_resharding(survey: Survey, node_id: str) -> bool:
 
 
 def equal_epochs(survey: Survey) -> Iterator[Finding]:
+    """Report a config epoch collision that the primaries have not resolved."""
     by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
     for member in survey.live:
         if survey.is_cluster and member.line.ranges:
@@ -136,6 +137,7 @@ def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
 
 
 def open_slots(survey: Survey) -> Iterator[Finding]:
+    """Report the slots that are still marked as migrating or importing, although no keys move."""
     for (source, target), slots in open_routes(survey).items():
         if is_resharding(survey, source) or is_resharding(survey, target):
             continue
@@ -152,6 +154,7 @@ def open_slots(survey: Survey) -> Iterator[Finding]:
 
 
 def stalled_migrations(survey: Survey) -> Iterator[Finding]:
+    """Report the atomic migrations whose target is down."""
     for job in survey.migrations:
         target = survey.members.get(job.target)
         if target is not None and is_down(survey, target):
@@ -166,7 +169,10 @@ def stalled_migrations(survey: Survey) -> Iterator[Finding]:
 
 
 def stale_views(survey: Survey) -> Iterator[Finding]:
-    """The news of a reshard takes a moment to reach all nodes."""
+    """Report the nodes whose slot map has a wrong owner.
+
+    Owners in a running reshard are skipped, because gossip takes a moment to reach all nodes.
+    """
     stale: defaultdict[int, list[Member]] = defaultdict(list)
     settled = [owner for owner in survey.owners if not is_resharding(survey, owner.id)]
     for member, reading in survey.live.items():

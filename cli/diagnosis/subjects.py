@@ -22,27 +22,33 @@ from shoal.cluster.state.history import Note
 
 _MIN_ID_PREFIX = 8
 _DATABASE = re.compile(r"db([0-9]{1,9})")
-_PLAIN = "Cluster mode is off, so there are no slots and no automatic failover."
+_STANDALONE = "Cluster mode is off, so there are no slots and no automatic failover."
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
     kind: str
+    """One of cluster, node, slot, database and key."""
     facts: list[str]
+    """Sentences that describe the subject, whether or not it has a problem."""
     nodes: frozenset[str]
+    """The IDs of the nodes of its shard, or of all nodes."""
     slots: int
 
     def is_affected(self, finding: Finding, survey: Survey) -> bool:
+        """Whether a finding concerns this subject. While the cluster is down, its possible causes all do."""
         if finding.can_stop_cluster and not all(reading.is_ok for reading in survey.live.values()):
             return True
         return self._overlaps(finding.slots, has_node=not self.nodes.isdisjoint(finding.nodes))
 
     def appears_in(self, note: Note) -> bool:
+        """Whether an event concerns this subject."""
         return self._overlaps(
             note.slots, has_node=note.node in self.nodes or any(map(note.text.count, self.nodes))
         )
 
     def _overlaps(self, slots: int, *, has_node: bool) -> bool:
+        """Match by slot if both sides are about certain slots, and otherwise by node too."""
         if slots and self.kind in ("slot", "key", "database"):
             return bool(slots & self.slots)
         return has_node or bool(slots & self.slots) or self.kind == "cluster"
@@ -51,7 +57,10 @@ class Subject:
 def find_subject(
     survey: Survey, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
 ) -> Subject:
-    """Without a kind, `text` is the first that fits: the cluster, a node, a slot, a database or a key."""
+    """Resolve the argument of `shoal why`.
+
+    Without a `kind`, it is the first that fits: the cluster, a node, a slot, a database or a key.
+    """
     if survey.is_cluster and database >= survey.root.node.databases:
         raise CliError(f"{survey.topology.seed} does not serve database {database}")
     is_number = text.isascii() and text.isdigit() and len(text) <= 5
@@ -105,7 +114,7 @@ def _key_subject(survey: Survey, text: str, database: int) -> Subject:
 def _cluster_subject(survey: Survey) -> Subject:
     answers = f"{len(survey.live)} of {len(survey.members)} nodes answer."
     answers = "The node answers." if len(survey.members) == len(survey.live) == 1 else answers
-    facts = [*_single_shard_facts(survey), *_database_facts(survey)] if survey.is_cluster else [_PLAIN]
+    facts = [*_single_shard_facts(survey), *_database_facts(survey)] if survey.is_cluster else [_STANDALONE]
     return Subject("cluster", [answers, *facts], frozenset(survey.members), ALL_SLOTS)
 
 
@@ -151,6 +160,7 @@ def _single_shard_facts(survey: Survey) -> list[str]:
 
 
 def _is_named(member: Member, text: str) -> bool:
+    """Whether `text` is a node's address, its port or a prefix of its ID."""
     addresses = [
         member.announced,
         *member.line.listed_addresses,
@@ -169,6 +179,7 @@ def _shard(survey: Survey, member: Member) -> frozenset[str]:
 
 
 def _role(survey: Survey, member: Member) -> str:
+    """Describe a node's role, slots and replicas."""
     if member.line.primary_id:
         return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
     if survey.role_of(member) == "witness":

@@ -32,7 +32,7 @@ _AGREEMENT_TIMEOUT = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Rescue:
+class Recovery:
     """The replicas that take over, and the ids to forget."""
 
     successors: Sequence[LiveNode] = ()
@@ -52,9 +52,12 @@ class Rescue:
 
 
 def absent_owners(view: Topology) -> set[str]:
-    """The seed may have joined too late to know them, so all views count."""
-    free = ALL_SLOTS & ~view.claimed_bits
-    owners = {line.id for node in view.nodes for line in node.view if line.slot_bits & free}
+    """Return the IDs of the unanswering primaries whose slots no answering primary claims.
+
+    All views count, because the seed may have joined too late to know them.
+    """
+    unowned = ALL_SLOTS & ~view.claimed_bits
+    owners = {line.id for node in view.nodes for line in node.view if line.slot_bits & unowned}
     return owners - {node.id for node in view.nodes}
 
 
@@ -82,7 +85,7 @@ async def _read_info(cluster: Cluster) -> dict[str, Mapping[str, str]]:
     return dict(await for_each(cluster.view.nodes, read))
 
 
-async def plan_rescue(cluster: Cluster) -> Rescue:
+async def plan_recovery(cluster: Cluster) -> Recovery:
     """Choose the replicas to promote, and the lost nodes that the cluster would otherwise wait for."""
     view = cluster.view
     states = await read_states(cluster)
@@ -92,7 +95,7 @@ async def plan_rescue(cluster: Cluster) -> Rescue:
         forgotten |= _lost_quorums(view) | _lost_shards(view)
     elif view.nodes[0].state.get("cluster_voting", "primaries") != "primaries":
         forgotten |= _lost_quorums(view)
-    return Rescue(successors, sorted(forgotten - _running(view)))
+    return Recovery(successors, sorted(forgotten - _running(view)))
 
 
 def _choose_successors(view: Topology, states: States) -> list[LiveNode]:
@@ -145,26 +148,36 @@ def _lost_shards(view: Topology) -> set[str]:
     return primaries | {line.id for node in view.nodes for line in node.view if line.primary_id in primaries}
 
 
-async def carry_out(cluster: Cluster, rescue: Rescue) -> None:
-    """A node may refuse to forget one that it does not know, or that it still follows. Gossip does that."""
-    for node in rescue.successors:
+async def apply_recovery(cluster: Cluster, recovery: Recovery) -> None:
+    """Promote the successors with TAKEOVER, and then make all nodes forget the lost ones."""
+    for node in recovery.successors:
         await cluster.connection(node.id).call("CLUSTER", "FAILOVER", "TAKEOVER")
-    if rescue.successors:
+    if recovery.successors:
         await cluster.wait_for_agreement(_AGREEMENT_TIMEOUT)
-    commands: list[Command] = [("CLUSTER", "FORGET", node) for node in rescue.forgotten]
-    for node in cluster.view.nodes if commands else ():
-        for reply in await cluster.connection(node.id).call_many(commands):
-            if isinstance(reply, ReplyError) and not any(
-                e in str(reply) for e in ("Unknown node", "my master")
-            ):
-                raise reply
+    commands: list[Command] = [("CLUSTER", "FORGET", node) for node in recovery.forgotten]
+    if commands:
+        for node in cluster.view.nodes:
+            for reply in await cluster.connection(node.id).call_many(commands):
+                if isinstance(reply, ReplyError) and not _is_harmless_refusal(reply):
+                    raise reply
     await cluster.load()
 
 
+def _is_harmless_refusal(error: ReplyError) -> bool:
+    """Whether FORGET failed on a node that never knew the lost one, or still follows it.
+
+    The latter forgets it through gossip. These errors are Redis's, and have no code of their own.
+    """
+    return "Unknown node" in str(error) or "my master" in str(error)
+
+
 async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> None:
-    """A plan counts only the keys of primaries that have loaded their data."""
-    free = ALL_SLOTS & ~cluster.view.claimed_bits
-    if not free:
+    """Raise CliError if a loading node or a replica may have keys of the slots that would start empty.
+
+    The plan cannot know, because it counts only the keys of primaries that have loaded their data.
+    """
+    unowned = ALL_SLOTS & ~cluster.view.claimed_bits
+    if not unowned:
         return
     info = await _read_info(cluster)
     for node in cluster.view.nodes:
@@ -175,7 +188,7 @@ async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> No
     primaries = {node.id for node in cluster.view.primaries}
     for node in cluster.view.replicas:
         is_orphan = node.line.primary_id not in primaries
-        slots = [each.slot for each in repairs if each.is_unused or (is_orphan and free >> each.slot & 1)]
+        slots = [each.slot for each in repairs if each.is_unused or (is_orphan and unowned >> each.slot & 1)]
         counts = await keys_to_move(cluster, node.id, slots) if node.keys or "db0" in info[node.id] else []
         if held := bits_of(slot for slot, keys in zip(slots, counts, strict=False) if keys):
             raise CliError(
@@ -188,9 +201,10 @@ async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> No
 
 
 async def claim_unused(cluster: Cluster, repairs: Sequence[Repair]) -> list[Repair]:
-    """Assign the slots that nobody has a trace of. Returns the other repairs.
+    """Assign the empty slots that have no owner in any view, and return the other repairs.
 
-    A node that has joined a cluster without a majority refuses transactions until some node has slots.
+    This uses no transaction. A node that has joined a cluster without a quorum refuses those until some node
+    has slots.
     """
     known = 0
     for line in chain.from_iterable(node.view for node in cluster.view.nodes):

@@ -140,13 +140,13 @@ def slots_in_question(view: Topology) -> list[int]:
 
 
 def plan_repairs(view: Topology, facts: Iterable[SlotFacts], *, discard_strays: bool = False) -> list[Repair]:
-    """A repair for each slot that needs one, by slot."""
-    wrong = [each for each in facts if not each.is_healthy]
+    """Plan a repair for each broken slot, in the order of `facts`."""
+    broken = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.line.config_epoch for node in view.primaries}
-    ownerless = [each.slot for each in wrong if not (each.claimants or each.keys or each.database_holders)]
+    ownerless = [each.slot for each in broken if not (each.claimants or each.keys or each.database_holders)]
     spread = spread_slots(ownerless, {node.id: node.slot_count for node in _receivers(view)})
     repairs = []
-    for each in wrong:
+    for each in broken:
         if discard_strays and each.stray_holders:
             repairs.append(_plan_discard(each))
         else:
@@ -170,7 +170,10 @@ def _plan_discard(facts: SlotFacts) -> Repair:
 
 
 def _receivers(view: Topology) -> list[LiveNode]:
-    """With a layout, only one spare for each missing shard gets slots. The others become replicas."""
+    """Return the primaries that may get unowned, empty slots.
+
+    With a layout, that includes only one spare for each missing shard. The others become replicas.
+    """
     shards = view.nodes[0].state.get("cluster_layout", "").partition(" ")[0][:5]
     if not shards.isdecimal():
         return view.primaries
@@ -189,11 +192,11 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         close = tuple(sorted(facts.marked - {source, target, *others}))
         return Repair(facts.slot, problem, target, move_from=source, yielding=others, close=close)
     candidates = dict.fromkeys((*facts.claimants, *facts.keys))
-    keepers = _keepers(facts)
-    if not (candidates or keepers) and spare_owner is None:
+    eligible = _eligible_owners(facts)
+    if not (candidates or eligible) and spare_owner is None:
         raise CliError(f"slot {facts.slot} has no owner, and there is no primary to give it to")
     owner = max(
-        keepers or candidates,
+        eligible or candidates,
         key=lambda node: (facts.keys.get(node, 0), node in facts.claimants, epochs.get(node, 0)),
         default=spare_owner,
     )
@@ -211,14 +214,14 @@ def plan_repair(facts: SlotFacts, epochs: Mapping[str, int], spare_owner: str | 
         yielding=yielding,
         close=tuple(sorted(facts.marked - {*donors, *([owner] if is_migrated else [])})),
         lost=facts.lost,
-        rivals=tuple(node for node in keepers if node != owner and node in (facts.database_holders or ())),
-        is_unused=not (candidates or keepers),
+        rivals=tuple(node for node in eligible if node != owner and node in (facts.database_holders or ())),
+        is_unused=not (candidates or eligible),
         stray_holders=facts.stray_holders,
     )
 
 
-def _keepers(facts: SlotFacts) -> tuple[str, ...]:
-    """The nodes that may get a home slot. Empty if it does not matter."""
+def _eligible_owners(facts: SlotFacts) -> tuple[str, ...]:
+    """Return the nodes that may own a whole database's home slot. Empty if any node may."""
     if facts.database_holders is None:
         return ()
     if not facts.claimants:

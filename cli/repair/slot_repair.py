@@ -82,7 +82,8 @@ class Repairer:
         """
         self._skip_uninformed(repairs)
         self._skip_split_databases(repairs)
-        wanted, repairs = repairs, self._not_failed(repairs)
+        wanted = repairs
+        repairs = self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
         has_layout = self._cluster.view.nodes[0].keeps_layout
         await self._assign(await claim_unused(self._cluster, claims) if has_layout else claims)
@@ -97,11 +98,13 @@ class Repairer:
 
     def _skip_uninformed(self, repairs: Sequence[Repair]) -> None:
         """Fail the repairs that involve a node that has not learned of a failover yet."""
-        view, failures = self._cluster.view, dict[tuple[str, str], CliError]()
+        view = self._cluster.view
+        failures: dict[tuple[str, str], CliError] = {}
         for repair in repairs:
             node = find_uninformed(view, repair)
             if node is not None:
-                uninformed, owner = view.find(node).address, view.find(repair.owner).address
+                uninformed = view.find(node).address
+                owner = view.find(repair.owner).address
                 failure = CliError(
                     f"{uninformed} does not know yet that {owner} is a primary; run this again when they can "
                     "reach each other"
@@ -109,7 +112,7 @@ class Repairer:
                 self.failures[repair.slot] = failures.setdefault((node, repair.owner), failure)
 
     def _skip_split_databases(self, repairs: Sequence[Repair]) -> None:
-        """Only the operator knows which copy of a whole database counts."""
+        """Fail the repairs of a whole database that is on several nodes. The operator must choose a copy."""
         for repair in repairs:
             if repair.rivals:
                 nodes = (
@@ -132,6 +135,7 @@ class Repairer:
         await self._run_step([repair for repair in repairs if repair.claim], _announce, ignore_errors=True)
 
     def _protect(self, node: str, repair: Repair) -> Iterator[Command]:
+        """Step 1: a yielding node drops its claim, and keeps its keys by marking the slot as importing."""
         if node in repair.yielding:
             yield ("CLUSTER", "SETSLOT", repair.slot, "STABLE")
             if self._owned[node] >> repair.slot & 1:
@@ -139,6 +143,7 @@ class Repairer:
             yield ("CLUSTER", "SETSLOT", repair.slot, "IMPORTING", repair.owner)
 
     def _claim(self, node: str, repair: Repair) -> Iterator[Command]:
+        """Step 2: the new owner removes its own mark, and takes the slot."""
         if node == repair.owner and node in repair.close:
             yield ("CLUSTER", "SETSLOT", repair.slot, "STABLE")
         if node == repair.owner and repair.claim:
@@ -236,11 +241,13 @@ class Repairer:
 
 
 def _announce(node: str, repair: Repair) -> Iterator[Command]:
+    """Step 3: every other primary learns the new owner."""
     if node != repair.owner:
         yield ("CLUSTER", "SETSLOT", repair.slot, "NODE", repair.owner)
 
 
 def _close(node: str, repair: Repair) -> Iterator[Command]:
+    """Step 5: the other nodes remove their marks."""
     if node != repair.owner and node in (*repair.yielding, *repair.close):
         yield ("CLUSTER", "SETSLOT", repair.slot, "STABLE")
 
