@@ -65,6 +65,8 @@ async def run_why(
     for fact in subject.facts:
         printer.line(fact)
     _print_findings([*problems, *cautions], action, printer)
+    if action is not None and (credentials.password is not None or credentials.tls is not None):
+        printer.line("The command needs the same login and TLS options as this one.")
     whole = "cluster" if survey.is_cluster else "server"
     if not relevant:
         printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
