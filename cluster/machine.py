@@ -24,8 +24,9 @@ from random import Random
 from shoal.cluster import admin, packets, rest
 from shoal.cluster.bus.messages import Header, Publish
 from shoal.cluster.durable import terms
-from shoal.cluster.effects import Effect, Level, TopologyChanged
+from shoal.cluster.effects import AnswerAdmin, Effect, Level, TopologyChanged
 from shoal.cluster.events import (
+    AdminRequest,
     ClaimSlots,
     DataLoaded,
     DatasetCopied,
@@ -304,6 +305,7 @@ class ClusterMachine:
         if not self._started:
             self._start()
         cluster_state.notice_suspension(context, self._ticker.last_cron_ms or now_ms)
+        reply = None
         match event:
             case Tick():
                 self._ticker.tick(event)
@@ -316,56 +318,11 @@ class ClusterMachine:
                 return context.finish()  # the tick that follows runs the other rules
             case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
                 return self._set_slot(event)
-            case LinkConnected(link):
-                specs.on_connected(context, link)
-                gossip.on_connected(context, link)
-            case LinkClosed():
-                discovery.on_closed(context, event)
-                if (peer := links.on_closed(context, event)) is not None:
-                    fast_failover.suspect_if_exited(context, peer)
-            case HostnameResolved():
-                hostnames.on_resolved(context, event)
-                discovery.on_resolved(context, event)
-            case LoginTried():
-                newcomer.on_login_tried(context, event)
-            case DataLoaded(slots):
-                if not cluster_state.is_outside(context.view, context.settings):
-                    ownership.reconcile_with_dataset(context, slots)
-            case DatasetCopied():
-                shard_data.on_copied(context, event)
-            case ReplicaAhead(node, stamp):
-                empty_restart.yield_to(context, node, stamp)
-            case ReplicaLoading():
-                cluster_state.prolong_start(context)
-            case HealthChanged():
-                resignation.record_health(context, event)
-            case WritesPaused(offset):
-                context.offset = offset
-                manual_failover.on_writes_paused(context)
-            case SlotChangedByPrimary(request):
-                open_slots.receive_from_primary(context, request)
-            case OpenSlotsCopied():
-                open_slots.receive_full_sync(context, event)
-            case RecordHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
-                handoffs.handle(context, event)
-            case PublishToCluster():
-                _publish(context, event)
-            case SettingsChanged():
-                _on_settings_changed(context)
-            case LayoutSet(layout):
-                specs.on_set(context, layout)
-            case LayoutRewritten(layout):
-                specs.on_rewritten(context, layout)
-            case ExportEnded():
-                executor.on_export_ended(context, event)
-            case MarkerCopied(marker):
-                terms.record_copied(context, marker)
             case _:
-                reply = admin.handle(context, event)
-                self._after_event()
-                context.emit(reply)
-                return context.finish()
+                reply = _dispatch(context, event)
         self._after_event()
+        if reply is not None:
+            context.emit(reply)
         return context.finish()
 
     def relay(self, event: PublishToCluster | MessageReceived, now_ms: int) -> list[Effect]:
@@ -437,6 +394,59 @@ class ClusterMachine:
         if context.myself.primary is not None:
             context.has_shard_data = shard_data.is_loaded(context, context.myself.primary)
             links.follow(context, context.myself.primary)
+
+
+def _dispatch(context: LayoutContext, event: Event) -> AnswerAdmin | None:
+    """Pass an infrequent event to its rule. Return the reply if it is an operator's request."""
+    match event:
+        case LinkConnected(link):
+            specs.on_connected(context, link)
+            gossip.on_connected(context, link)
+        case LinkClosed():
+            discovery.on_closed(context, event)
+            if (peer := links.on_closed(context, event)) is not None:
+                fast_failover.suspect_if_exited(context, peer)
+        case HostnameResolved():
+            hostnames.on_resolved(context, event)
+            discovery.on_resolved(context, event)
+        case LoginTried():
+            newcomer.on_login_tried(context, event)
+        case DataLoaded(slots):
+            if not cluster_state.is_outside(context.view, context.settings):
+                ownership.reconcile_with_dataset(context, slots)
+        case DatasetCopied():
+            shard_data.on_copied(context, event)
+        case ReplicaAhead(node, stamp):
+            empty_restart.yield_to(context, node, stamp)
+        case ReplicaLoading():
+            cluster_state.prolong_start(context)
+        case HealthChanged():
+            resignation.record_health(context, event)
+        case WritesPaused(offset):
+            context.offset = offset
+            manual_failover.on_writes_paused(context)
+        case SlotChangedByPrimary(request):
+            open_slots.receive_from_primary(context, request)
+        case OpenSlotsCopied():
+            open_slots.receive_full_sync(context, event)
+        case RecordHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
+            handoffs.handle(context, event)
+        case PublishToCluster():
+            _publish(context, event)
+        case SettingsChanged():
+            _on_settings_changed(context)
+        case LayoutSet(layout):
+            specs.on_set(context, layout)
+        case LayoutRewritten(layout):
+            specs.on_rewritten(context, layout)
+        case ExportEnded():
+            executor.on_export_ended(context, event)
+        case MarkerCopied(marker):
+            terms.record_copied(context, marker)
+        case _:
+            assert isinstance(event, AdminRequest), event
+            return admin.handle(context, event)
+    return None
 
 
 def _record_progress(context: Context, event: ReplicationProgress) -> None:
