@@ -33,7 +33,9 @@ from shoal.cluster.events import (
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.membership import gossip, links, newcomer
+from shoal.cluster.machine_context import MachineContext
+from shoal.cluster.membership import gossip, links
+from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
@@ -49,7 +51,7 @@ _OK = AnswerAdmin()
 _TAKEOVER = Failover(FailoverMode.TAKEOVER)
 
 
-def handle(context: LayoutContext, request: AdminRequest) -> AnswerAdmin:
+def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing."""
     try:
         if isinstance(request, ReplacePrimary):
@@ -64,7 +66,7 @@ def handle(context: LayoutContext, request: AdminRequest) -> AnswerAdmin:
     return _OK if text == _OK.text else AnswerAdmin(text)
 
 
-def _execute(context: LayoutContext, request: AdminRequest) -> str:
+def _execute(context: MachineContext, request: AdminRequest) -> str:
     if context.view.spares_replicas and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(RESTARTED_EMPTY)
     match request:
@@ -111,7 +113,7 @@ def _meet(context: Context, request: Meet) -> None:
         raise AdminError(f"Invalid node address specified: {request.ip}:{request.port}")
 
 
-def _forget(context: Context, node_id: str) -> None:
+def _forget(context: MachineContext, node_id: str) -> None:
     """Forget a node. This succeeds for a recently forgotten node, since FORGET also spreads by gossip."""
     node = context.view.nodes.get(node_id)
     if node is None:
@@ -128,7 +130,7 @@ def _forget(context: Context, node_id: str) -> None:
     gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
 
 
-def _replicate(context: Context, node_id: str) -> None:
+def _replicate(context: MachineContext, node_id: str) -> None:
     me = context.myself
     node = _known_node(context, node_id)
     if node is me:
@@ -151,7 +153,7 @@ def _known_node(context: Context, node_id: str) -> Node:
     return node
 
 
-def _reset(context: LayoutContext, *, hard: bool) -> None:
+def _reset(context: MachineContext, *, hard: bool) -> None:
     """Leave the cluster and become a primary without slots.
 
     HARD also takes a new id and resets the epochs.
@@ -258,7 +260,7 @@ def _failover(context: LayoutContext, mode: FailoverMode) -> None:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise AdminError("I'm a replica but my master is unknown to me")
-    if followers.is_follower(context):
+    if context.is_follower:
         raise AdminError(f"I can't take over: {followers.LACKS_DIRECTIVE}")
     if not context.has_shard_data and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")

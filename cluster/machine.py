@@ -60,31 +60,30 @@ from shoal.cluster.events import (
     WritesPaused,
 )
 from shoal.cluster.failover import (
-    cluster_state,
-    data_age,
     election,
     empty_restart,
-    failure_detection,
     fast_failover,
     manual_failover,
-    replica_progress,
     resignation,
     shard_data,
+    successors,
 )
+from shoal.cluster.health import cluster_state, data_age, replica_progress, reports
 from shoal.cluster.layout import discovery, executor, join, readiness, rejoin, specs
-from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.steps import LayoutPlan
-from shoal.cluster.membership import gossip, hostnames, links, newcomer
-from shoal.cluster.sentinel import quorums, reports, requested_failover
+from shoal.cluster.machine_context import MachineContext
+from shoal.cluster.membership import failure_detection, gossip, hostnames, links
+from shoal.cluster.replacement import newcomer
+from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.health import Report
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.restoring import restore_view
 from shoal.cluster.state.saved import SavedConfig, saved_config
-from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node
@@ -112,7 +111,7 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
-        self._context = LayoutContext(view, settings, rng, dataset)
+        self._context = MachineContext(view, settings, rng, dataset)
         self._context.data_shard = data_shard
         self._fresh = saved is None
         self._started = False
@@ -170,7 +169,7 @@ class ClusterMachine:
     @property
     def rejoin_obstacle(self) -> str:
         """Why this node has refused to replace a lost one, if it has."""
-        return self._context.replacing.newcomer.obstacle
+        return self._context.newcomer.obstacle
 
     @property
     def founding_obstacle(self) -> str:
@@ -231,9 +230,13 @@ class ClusterMachine:
         report = self.report_of(node)
         return 0 if node.nofailover else DEFAULT_PRIORITY if report is None else report.priority
 
+    def successor_for_shutdown(self, offsets: dict[str, int]) -> Node | None:
+        """Choose the replica to take over, given the acknowledged offsets of those that are online, by ID."""
+        return successors.best_for_shutdown(self._context, offsets)
+
     def why_no_quorum(self) -> str:
         """Why the reachable nodes are too few for a failover, or an empty string."""
-        return quorums.what_is_missing(self._context, quorums.reachable(self._context))
+        return successors.why_no_quorum(self._context, successors.reachable_nodes(self._context))
 
     def count_failure_reports(self, node: Node, now_ms: int) -> int:
         """How many failure reports about `node` have not expired."""
@@ -396,7 +399,7 @@ class ClusterMachine:
             links.follow(context, context.myself.primary)
 
 
-def _dispatch(context: LayoutContext, event: Event) -> AnswerAdmin | None:
+def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     """Pass an infrequent event to its rule. Return the reply if it is an operator's request."""
     match event:
         case LinkConnected(link):
@@ -449,7 +452,7 @@ def _dispatch(context: LayoutContext, event: Event) -> AnswerAdmin | None:
     return None
 
 
-def _record_progress(context: Context, event: ReplicationProgress) -> None:
+def _record_progress(context: MachineContext, event: ReplicationProgress) -> None:
     """Record the replication offset and the state of the primary link.
 
     How it arises: a node that has just joined a shard still has the data and the offset of its old shard.
@@ -476,7 +479,7 @@ def _record_progress(context: Context, event: ReplicationProgress) -> None:
     if has_input:
         data_age.record_sync(context)
     if event.primary_link_up and not context.primary_link_up:
-        context.service.announced_offset = 0  # a new history may have begun
+        context.announced_offset = 0  # a new history may have begun
     if event.primary_link_up and context.offset and not had_copy:
         # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
         context.announcement.is_pending = True

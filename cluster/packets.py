@@ -23,23 +23,26 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.failover import data_age, election, failure_detection, manual_failover, voting
+from shoal.cluster.failover import election, manual_failover, voting
+from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
-from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.membership import gossip, links, newcomer, probes, vacancies
+from shoal.cluster.machine_context import MachineContext
+from shoal.cluster.membership import failure_detection, gossip, links, probes
+from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, old_files, ownership
-from shoal.cluster.state import layout_status, record, sentinel_state, spec, term_state, voter_list
+from shoal.cluster.state import health, layout_status, record, spec, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type, packet_count
+from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import compaction, keepers, reconfiguration
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
-_OPEN_TO_STRANGERS = (newcomer.MODULE_ID, discovery.MODULE_ID, spec.MODULE_ID)
+_OPEN_TO_STRANGERS = (invitations.MODULE_ID, discovery.MODULE_ID, spec.MODULE_ID)
 
 
-def receive(context: LayoutContext, event: MessageReceived) -> None:
+def receive(context: MachineContext, event: MessageReceived) -> None:
     message = event.message
     kind = message_type(message)
     if kind is not None:
@@ -63,16 +66,16 @@ def receive(context: LayoutContext, event: MessageReceived) -> None:
 
 
 def _on_introduction(
-    context: LayoutContext, event: MessageReceived, message: Module, header: Header, link: Link
+    context: MachineContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
     """The two nodes need not know each other, and this link need not be the sender's usual one."""
     if message.module == discovery.MODULE_ID:
         join.receive_hello(context, event, message, header, link)
     elif message.module == spec.MODULE_ID:
         join.receive_notice(context, event, message, header, link)
-    elif message.kind == newcomer.INVITATION:
+    elif message.kind == invitations.INVITATION:
         newcomer.receive_invitation(context, message, header, link, event.peer_ip)
-    elif message.kind == newcomer.ANSWER:
+    elif message.kind == invitations.ANSWER:
         vacancies.receive_answer(context, message, header.sender, link)
 
 
@@ -86,7 +89,9 @@ def _receive_light(context: Context, event: MessageReceived, link: Link) -> None
         context.emit(DeliverPublish(message.messages, message.sharded))
 
 
-def _on_other(context: Context, event: MessageReceived, header: Header, link: Link, sender: Node) -> None:
+def _on_other(
+    context: MachineContext, event: MessageReceived, header: Header, link: Link, sender: Node
+) -> None:
     match event.message:
         case Fail(_, node_id):
             failure_detection.receive_fail(context, sender, node_id)
@@ -113,14 +118,31 @@ def _on_other(context: Context, event: MessageReceived, header: Header, link: Li
             keepers.receive(context, sender, module, link)
         case Module() as module if module.module == compaction.MODULE_ID:
             compaction.receive(sender, module)
-        case Module() as module if module.module == sentinel_state.MODULE_ID:
-            requested_failover.receive(context, sender, module, link)
+        case Module() as module if module.module == health.MODULE_ID:
+            _on_health_message(context, sender, module, link)
         case Module() as module if module.module == layout_status.MODULE_ID:
             statuses.receive(context, sender, module, link)
 
 
+def _on_health_message(context: MachineContext, sender: Node, message: Module, link: Link) -> None:
+    """Handle a health report, or one of the requests for a failover that share its module ID."""
+    if message.kind == MessageKind.REPORT:
+        reports.receive(context, sender, message.payload, link)
+        requested_failover.record_report(context, sender)
+        return
+    named = context.view.nodes.get(message.payload.decode("latin-1"))
+    if named is None:
+        return
+    if message.kind == MessageKind.QUESTION:
+        requested_failover.receive_question(context, sender, named)
+    elif message.kind == MessageKind.HAND_OVER:
+        requested_failover.hand_over(context, named)
+    elif message.kind == MessageKind.TAKE_OVER and named is context.myself.primary:
+        manual_failover.take_over_if_safe(context, force=True)
+
+
 def _on_ping(
-    context: Context, event: MessageReceived, message: Ping, link: Link, sender: Node | None
+    context: MachineContext, event: MessageReceived, message: Ping, link: Link, sender: Node | None
 ) -> None:
     """Handle PING, PONG and MEET."""
     header = message.header
@@ -174,7 +196,7 @@ def _on_meet(context: Context, header: Header, link: Link, sender: Node | None, 
         )
 
 
-def _on_pong(context: Context, node: Node, header: Header) -> Node | None:
+def _on_pong(context: MachineContext, node: Node, header: Header) -> Node | None:
     """Handle a PONG on our link to `node`. Return the node, or None if a different node replied."""
     if node.handshake:
         if not links.complete_handshake(context, node, header):
@@ -210,7 +232,9 @@ def _sender(context: Context, link: Link, header: Header) -> Node | None:
     return node
 
 
-def _record_sender(context: Context, sender: Node, header: Header, *, may_be_cached: bool = False) -> None:
+def _record_sender(
+    context: MachineContext, sender: Node, header: Header, *, may_be_cached: bool = False
+) -> None:
     """Record what every header shows: that the sender is alive, its epochs, offset and capabilities.
 
     A busy node's heartbeat is an UPDATE with the header of its last tick. That must not lower an offset

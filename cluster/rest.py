@@ -7,7 +7,7 @@ are left. Each tick sends those that would fall due before the next. Timeouts ha
 from __future__ import annotations
 
 from shoal.cluster.layout import controller, join
-from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import gossip
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -19,7 +19,7 @@ TICKS_PER_TIMEOUT = 10
 """More than the heartbeats, which start when ticks fail to come."""
 
 
-def is_calm(context: LayoutContext) -> bool:
+def is_calm(context: MachineContext) -> bool:
     """Whether no rule has periodic work. This scans all nodes."""
     view = context.view
     if has_own_work(context) or (view.size and not view.state_ok):
@@ -32,7 +32,7 @@ def is_calm(context: LayoutContext) -> bool:
     return True
 
 
-def has_own_work(context: Context) -> bool:
+def has_own_work(context: MachineContext) -> bool:
     """Whether this node is in the middle of a protocol. This is cheap enough to ask after each packet."""
     view = context.view
     if context.election.started_ms or context.manual.active or context.sentinel.request is not None:

@@ -12,18 +12,12 @@ from shoal.cluster.durable import terms
 from shoal.cluster.events import (
     Tick,
 )
-from shoal.cluster.failover import (
-    data_age,
-    election,
-    failure_detection,
-    manual_failover,
-    replica_migration,
-    resignation,
-)
+from shoal.cluster.failover import election, manual_failover, replica_migration, resignation
+from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import controller, join, readiness, specs
-from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.membership import gossip, links, newcomer, pong_times, vacancies
-from shoal.cluster.sentinel import reports
+from shoal.cluster.machine_context import MachineContext
+from shoal.cluster.membership import failure_detection, gossip, links, pong_times
+from shoal.cluster.replacement import newcomer, vacancies
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.voters import compaction, keepers, reconfiguration
 
@@ -35,7 +29,7 @@ SWEEP_MS_PER_NODE = 10
 class Ticker:
     """Schedules and runs the periodic rules of one node."""
 
-    def __init__(self, context: LayoutContext) -> None:
+    def __init__(self, context: MachineContext) -> None:
         self._context = context
         self.last_cron_ms = 0
         """When the cheap rules last ran, or 0."""

@@ -18,6 +18,7 @@ from shoal.cli.topology.remedies import (
     replica_remedy,
     shell_command,
 )
+from shoal.cluster.quorum import majority
 from shoal.cluster.state.history import Kind, Tag
 
 _ELECTION_TIMEOUTS = 5
@@ -28,7 +29,7 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
     """Report the nodes that reach no quorum of the voters: a minority partition, or the whole cluster."""
     voters = survey.voters
     noun = "primaries" if voters == survey.owners else "voters"
-    quorum = len(voters) // 2 + 1
+    quorum = majority(len(voters))
     down = [voter for voter in voters if is_down(survey, voter)]
     reached = {
         member: sum(voter not in down and not reading.has_flagged(voter.id) for voter in voters)
@@ -216,7 +217,7 @@ def _is_too_old(reading: Reading, election_events: list[str]) -> bool:
 
 
 def _validity_seconds(reading: Reading) -> float:
-    """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.failover.data_age`."""
+    """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.health.data_age`."""
     factor = reading.number("cluster-replica-validity-factor")
     return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
 

@@ -15,6 +15,7 @@ from shoal.cli.local.directives import effective_values
 from shoal.cli.local.state import CONFIG_FILE, LocalCluster, node_directory
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
+from shoal.cluster.quorum import majority
 from shoal.support.text_files import read_text
 
 
@@ -41,7 +42,7 @@ def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
         if port not in joined:
             return bool(joined)
         peers = [other for other in joined if other != port and own[other].id in known[port]]
-        return 2 * sum(own[port].id not in known[other] for other in peers) > len(peers)
+        return sum(own[port].id not in known[other] for other in peers) >= majority(len(peers))
 
     ports = tuple(port for port in cluster.ports if not is_removed(port))
     addresses = {Address(cluster.host, port) for port in ports}

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.timeline import Event
 from shoal.cli.topology.views import SlotRange
+from shoal.cluster.quorum import majority
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.state.changes import state_changed
 from shoal.cluster.state.history import Kind
@@ -92,7 +93,7 @@ class EventRow:
 def describe_event(event: Event, survey: Survey) -> EventRow:
     note, seen_by = event.note, sorted(map(survey.with_names, event.witnesses))
     is_own = all(map(note.text.startswith, event.witnesses))
-    is_common = 2 * len(seen_by) > len(survey.live)
+    is_common = len(seen_by) >= majority(len(survey.live))
     return EventRow(
         time=event.time,
         kind=note.kind.value,

@@ -26,6 +26,7 @@ from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.replicas import newest_first
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.quorum import is_majority
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
 
 _AGREEMENT_TIMEOUT = 5.0
@@ -136,7 +137,7 @@ def _lost_quorums(view: Topology) -> set[str]:
     """Return the members of each list of voters or keepers of which no majority is running."""
     running = _running(view)
     groups = (node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers"))
-    return {node for group in groups if 2 * len(group & running) <= len(group) for node in group}
+    return {node for group in groups if not is_majority(frozenset(group), running) for node in group}
 
 
 def _lost_shards(view: Topology) -> set[str]:

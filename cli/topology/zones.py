@@ -10,6 +10,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.quorum import majority
 
 Zones = Mapping[Address, str]
 """Has only the nodes with an `availability-zone`."""
@@ -50,7 +51,7 @@ def zone_warnings(view: Topology, zones: Zones) -> Iterator[str]:
     voters = view.voter_ids
     held = Counter(zones[node.address] for node in view.nodes if node.id in voters and node.address in zones)
     for zone, count in held.items():
-        if 2 * count >= len(voters) > 1:
+        if len(voters) > 1 and len(voters) - count < majority(len(voters)):
             yield (
                 f"Zone {zone} holds {count} of the {len(voters)} nodes that vote. "
                 "If it is lost, the others are no majority, and cannot fail over."

@@ -12,8 +12,8 @@ shard has the directive. A node that has left says so, and one that cannot say s
 
 from __future__ import annotations
 
+from shoal.cluster import exchange
 from shoal.cluster.effects import Level
-from shoal.cluster.membership import exchange
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM
 from shoal.cluster.state.shards import Shard
@@ -23,10 +23,6 @@ from shoal.cluster.state.view import Node
 QUIET_TIMEOUTS = 3
 """A node in durable mode sends its status once per node timeout."""
 LACKS_DIRECTIVE = "the shard is in durable mode, and this node lacks cluster-durable-replicas"
-
-
-def is_follower(context: Context) -> bool:
-    return context.terms is not None and not context.terms.has_directive
 
 
 def begin(context: Context) -> None:

@@ -17,13 +17,14 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.durable import completeness, followers
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import cluster_state
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPORT
+from shoal.cluster.exchange import QUESTION, REPORT
+from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Keeping, Marker, Term
@@ -69,7 +70,7 @@ def record_marker(context: Context, marker: Marker | None, keeping: Keeping, not
         state.keeping = keeping
 
 
-def receive(context: Context, sender: Node, message: Module) -> None:
+def receive(context: SlotContext, sender: Node, message: Module) -> None:
     try:
         status = Status.decode(message.payload)
     except ValueError:
@@ -91,7 +92,7 @@ def receive(context: Context, sender: Node, message: Module) -> None:
             state.have_left.add(sender.id)
 
 
-def _record_status(context: Context, state: TermState, sender: Node, status: Status) -> None:
+def _record_status(context: SlotContext, state: TermState, sender: Node, status: Status) -> None:
     state.statuses[sender.id] = status
     state.have_left.discard(sender.id)
     state.quiet.pop(sender.id, None)
@@ -108,7 +109,7 @@ def _record_status(context: Context, state: TermState, sender: Node, status: Sta
             ownership.become_replica(context, sender)  # no loss of slots shows that we were replaced
 
 
-def advance(context: Context, state: TermState) -> None:
+def advance(context: SlotContext, state: TermState) -> None:
     """Runs after every event, after the election."""
     me = context.myself
     if not state.has_directive and (me.shard_id != state.shard or followers.may_leave(context, state)):
@@ -192,7 +193,7 @@ def _needs_record(context: Context, state: TermState) -> bool:
     return state.shard in context.view.record.shards or len(state.nodes) > 1 or has_members
 
 
-def _update_record(context: Context, state: TermState) -> None:
+def _update_record(context: SlotContext, state: TermState) -> None:
     """Promises are added even without keepers, because the first ones must learn of all terms."""
     view, marker = context.view, state.copied
     if view.promised_term > view.record.entry(state.shard).term:
@@ -204,7 +205,7 @@ def _update_record(context: Context, state: TermState) -> None:
             state.recorded = marker if keepers.is_in_force(view) else None
 
 
-def _is_term_agreed(context: Context, state: TermState) -> bool:
+def _is_term_agreed(context: SlotContext, state: TermState) -> bool:
     """TAKEOVER is the way on without a majority. A spare reads the record, because its files may be old."""
     if state.force_at_ms:
         return True
@@ -213,7 +214,7 @@ def _is_term_agreed(context: Context, state: TermState) -> bool:
     return keepers.agree(context, Record({state.shard: ShardEntry(context.view.promised_term)}))
 
 
-def drop_stale_members(context: Context) -> None:
+def drop_stale_members(context: SlotContext) -> None:
     """No shard must wait for us once we have left it, nor for the members from before the mode was off."""
     me, view = context.myself, context.view
     for shard, entry in view.record.shards.items():
@@ -226,7 +227,7 @@ def drop_stale_members(context: Context) -> None:
 # Elections
 
 
-def may_take_over(context: Context) -> bool:
+def may_take_over(context: SlotContext) -> bool:
     """Whether this replica may request votes, or use them. In durable mode, it must win a term first."""
     state = context.terms
     if state is None:
@@ -285,7 +286,7 @@ def _continue_takeover(context: Context, state: TermState, has_won: bool) -> Non
 # Winning a term
 
 
-def _win_term(context: Context, state: TermState) -> bool:
+def _win_term(context: SlotContext, state: TermState) -> bool:
     """Take the next step towards a term. Returns whether we hold the greatest known one.
 
     A proposal interrupts replication. So we ask for fresh statuses first, and propose only if we would win.

@@ -1,7 +1,7 @@
-"""How the cluster notices a failed primary and replaces it.
+"""How a replica replaces its primary.
 
-Start with failure_detection.py, then election.py (the candidate) and voting.py (the voter).
+Start with election.py (the candidate) and voting.py (the voter). successors.py ranks the replicas.
 
-- Other reasons for an election: fast_failover, manual_failover, empty_restart, resignation.
-- Availability: cluster_state, replica_migration.
+- Reasons for an election, other than a timeout: fast_failover, manual_failover, empty_restart, resignation.
+- Keeping a candidate in each shard: replica_migration, shard_data.
 """

@@ -16,11 +16,13 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.durable import followers, terms
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import data_age, voting
+from shoal.cluster.failover import successors, voting
+from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.health import data_age
 from shoal.cluster.membership import gossip
-from shoal.cluster.sentinel import reports
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
-from shoal.cluster.state.context import Context, Election, Promotion
+from shoal.cluster.slot_owners.context import Promotion
+from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import reconfiguration
@@ -38,7 +40,7 @@ MAX_REQUESTS = 5
 REPEAT_REASON_MS = 10_000
 
 
-def advance(context: Context) -> None:
+def advance(context: FailoverContext) -> None:
     """Start, continue or abandon this replica's election. Runs after every event."""
     primary, manual = context.myself.primary, context.manual
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
@@ -121,7 +123,7 @@ def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
     When a durable cluster starts node by node, a replica may have to replace its primary before the voters
     are up. A request that they miss would be repeated only after four node timeouts.
     """
-    if is_manual and not followers.is_follower(context):
+    if is_manual and not context.is_follower:
         return _reason_bound(context)
     if (reason := _reason_ineligible(context)) or context.terms is None or context.election.requested:
         return reason
@@ -137,7 +139,7 @@ def _reason_bound(context: Context) -> str | None:
 
 
 def _reason_ineligible(context: Context) -> str | None:
-    if followers.is_follower(context):
+    if context.is_follower:
         return followers.LACKS_DIRECTIVE
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
@@ -255,9 +257,7 @@ def _rank(context: Context) -> int:
     others. Its offset may count writes that the shard has discarded, so it cannot be compared with theirs.
     """
     siblings = [node for node in _reachable_siblings(context) if not node.nofailover]
-    priority = reports.priorities(context, [context.myself, *siblings])
-    mine = (-context.reported_offset, priority[context.myself], context.myself.id)
-    rank = sum((-node.replication_offset, priority[node], node.id) < mine for node in siblings)
+    rank = successors.own_rank(context, siblings)
     if siblings and context.primary_last_seen_ms is None:
         rank += len(siblings) + 1
     return rank
@@ -292,7 +292,7 @@ def _may_run(replica: Node) -> bool:
     return not (replica.is_failing or replica.nofailover or replica.is_outdated)
 
 
-def _log_obstacle(context: Context, reason: str) -> None:
+def _log_obstacle(context: FailoverContext, reason: str) -> None:
     if context.logged_obstacle == reason and context.now_ms - context.logged_obstacle_ms < REPEAT_REASON_MS:
         return
     context.logged_obstacle, context.logged_obstacle_ms = reason, context.now_ms
@@ -342,7 +342,7 @@ def _won_epoch(context: Context, primary: Node) -> int:
     return max((epoch for epoch in won if epoch > primary.config_epoch), default=0)
 
 
-def _win(context: Context, primary: Node, epoch: int) -> None:
+def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
@@ -350,14 +350,14 @@ def _win(context: Context, primary: Node, epoch: int) -> None:
     replace_primary(context, primary)
 
 
-def take_over(context: Context, primary: Node) -> None:
+def take_over(context: FailoverContext, primary: Node) -> None:
     """Replace our primary without votes."""
     epochs.set_own(context, epochs.next_epoch(context))
     terms.begin_takeover(context)
     replace_primary(context, primary)
 
 
-def replace_primary(context: Context, primary: Node) -> None:
+def replace_primary(context: FailoverContext, primary: Node) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
     context.election = Election()
     outsiders = frozenset(

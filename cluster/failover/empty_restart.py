@@ -30,12 +30,13 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Fail
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import cluster_state, election
+from shoal.cluster.failover import election
+from shoal.cluster.failover.context import FailoverContext, Silence
+from shoal.cluster.health import cluster_state, reports
 from shoal.cluster.membership import links
-from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.state.context import Context, Silence
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.history import SERVES_EMPTY, Kind, Tag
-from shoal.cluster.state.sentinel_state import MessageKind
 from shoal.cluster.state.view import Node
 
 GRACE_TIMEOUTS = 3
@@ -44,7 +45,7 @@ STAMPS_MS = 1200
 """Within this time, each running replica tries to sync, and so shows its stamp."""
 
 
-def start_silence_if_empty(context: Context) -> None:
+def start_silence_if_empty(context: FailoverContext) -> None:
     """At startup: go silent if this primary has slots and replicas but no keys.
 
     Durable mode has a stronger rule, for which the node must answer (see terms.py).
@@ -55,7 +56,7 @@ def start_silence_if_empty(context: Context) -> None:
     _start_silence(context, "owns slots and has replicas, but came back without data")
 
 
-def yield_to(context: Context, node_id: str, stamp: tuple[int, int]) -> None:
+def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> None:
     """Files that are older than a replica's data count like none (see `stamps.py` in the server)."""
     if context.view.nodes.get(node_id) not in context.myself.replicas:
         return  # it tries again, and we meet it meanwhile
@@ -64,7 +65,7 @@ def yield_to(context: Context, node_id: str, stamp: tuple[int, int]) -> None:
     context.silence.newer[node_id] = stamp
 
 
-def _start_silence(context: Context, reason: str) -> None:
+def _start_silence(context: FailoverContext, reason: str) -> None:
     links.close_all(context)
     context.view.awaiting_failover = context.view.spares_replicas = True
     context.silence = Silence(since_ms=context.now_ms)
@@ -72,7 +73,7 @@ def _start_silence(context: Context, reason: str) -> None:
     context.log(Level.WARNING, text)
 
 
-def advance(context: Context) -> None:
+def advance(context: FailoverContext) -> None:
     """Runs after every event, before the cluster state is updated."""
     if context.view.awaiting_failover:
         _wait(context)
@@ -84,7 +85,7 @@ def advance(context: Context) -> None:
             context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
 
 
-def awaited_replicas(context: Context) -> list[Node]:
+def awaited_replicas(context: FailoverContext) -> list[Node]:
     """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
     view, settings = context.view, context.settings
     is_empty = view.spares_replicas and context.myself.owns_slots and context.dataset.is_empty()
@@ -96,7 +97,7 @@ def awaited_replicas(context: Context) -> list[Node]:
     return [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
 
 
-def _wait(context: Context) -> None:
+def _wait(context: FailoverContext) -> None:
     holders = _replicas_with_data(context)
     have_all_reported = all(replica.data_received_ms for replica in context.myself.replicas)
     # A replica that has only answered a probe does not know our address, so it cannot get our vote.
@@ -121,7 +122,7 @@ def _grace_ms(context: Context) -> int:
     return GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
 
 
-def _replicas_with_data(context: Context) -> list[Node]:
+def _replicas_with_data(context: FailoverContext) -> list[Node]:
     newer, replicas = context.silence.newer, context.myself.replicas
     return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
 
@@ -137,7 +138,7 @@ def _serve(context: Context) -> None:
     links.connect_missing(context)
 
 
-def _resign(context: Context) -> None:
+def _resign(context: FailoverContext) -> None:
     """Send FAIL once on each link that a known node has opened. Our own links carry only probes."""
     silence = context.silence
     inbound = {link.id: link for link in context.view.links.values() if link.node and not link.is_outbound}
@@ -147,7 +148,7 @@ def _resign(context: Context) -> None:
     silence.resigned_on = frozenset(inbound)
 
 
-def _name_successor(context: Context) -> None:
+def _name_successor(context: FailoverContext) -> None:
     """Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps."""
     silence, me = context.silence, context.myself
     ahead = [node for node in me.replicas if node.id in silence.newer]
@@ -158,7 +159,7 @@ def _name_successor(context: Context) -> None:
     link = context.view.links.get(best.inbound_link)
     if link is not None and not silence.resigned_on & context.view.links.keys():
         silence.resigned_on = frozenset([link.id])
-        request = requested_failover.message_about(context, MessageKind.TAKE_OVER, me)
+        request = reports.message_about(context, MessageKind.TAKE_OVER, me)
         for message in (Fail(context.header(), me.id), request):
             context.send(link, message, despite_silence=True)
 
@@ -170,7 +171,7 @@ def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
             links.hang_up(context, replica.inbound_link)
 
 
-def _ask_for_an_operator(context: Context, replicas: list[Node]) -> None:
+def _ask_for_an_operator(context: FailoverContext, replicas: list[Node]) -> None:
     if not context.silence.has_warned:
         context.silence.has_warned = True
         best = max(replicas, key=lambda replica: replica.replication_offset)

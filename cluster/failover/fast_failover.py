@@ -27,8 +27,9 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import election, failure_detection
-from shoal.cluster.membership import gossip
+from shoal.cluster.failover import election
+from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.membership import failure_detection, gossip
 from shoal.cluster.state.context import Context, name_of
 from shoal.cluster.state.view import Node
 
@@ -57,7 +58,7 @@ def suspect_if_exited(context: Context, node: Node) -> None:
             gossip.send_ping(context, member, MessageType.PONG)
 
 
-def advance(context: Context) -> None:
+def advance(context: FailoverContext) -> None:
     """Mark the exited members of our own shard FAIL, if a majority agrees. Runs after every event."""
     for node in _shard_of(context.myself):
         if _has_exited(context, node):
@@ -100,7 +101,7 @@ def _is_in_crash_loop(context: Context, node: Node) -> bool:
     return node.exits >= CRASH_LOOP_EXITS and duration_ms >= context.settings.node_timeout_ms
 
 
-def _can_replace(context: Context, primary: Node) -> bool:
+def _can_replace(context: FailoverContext, primary: Node) -> bool:
     """Whether to take over now. If we lack writes, the primary gets its chance to restart with them."""
     is_up_to_date = (
         context.primary_link_lost_offset >= primary.replication_offset

@@ -9,13 +9,12 @@ election.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
-from shoal.cluster.durable import followers
-from shoal.cluster.effects import Level, PauseWrites, ResumeWrites
-from shoal.cluster.failover import data_age
+from shoal.cluster.effects import Level, PauseWrites
+from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.health import data_age, reports
 from shoal.cluster.membership import gossip
-from shoal.cluster.sentinel import reports
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
-from shoal.cluster.state.health import Health
+from shoal.cluster.state.health import Health, MessageKind
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 
@@ -25,7 +24,7 @@ _FAULTS = {Health.STUCK: "is stuck in a script", Health.CUT_OFF: "is cut off on 
 
 def request(context: Context, *, force: bool) -> None:
     """On the replica: start a manual failover, replacing any that is in progress."""
-    end(context)
+    context.end_manual_failover()
     context.manual = ManualFailover(
         until_ms=context.now_ms + context.settings.manual_failover_timeout_ms, can_start=force
     )
@@ -39,7 +38,7 @@ def request(context: Context, *, force: bool) -> None:
     context.send(primary.link, ManualFailoverStart(context.header()))
 
 
-def ask_to_take_over(context: Context, replica: Node) -> None:
+def ask_to_take_over(context: FailoverContext, replica: Node) -> None:
     """The replica gets MFSTART with FORCE_ACK, which no other server sends."""
     if replica.is_myself:
         take_over_if_safe(context, force=False)
@@ -47,7 +46,11 @@ def ask_to_take_over(context: Context, replica: Node) -> None:
         context.send(replica.link, ManualFailoverStart(context.header(MessageFlag.FORCE_ACK)))
 
 
-def take_over_if_safe(context: Context, *, force: bool) -> None:
+def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
+    context.send(replica.link, reports.message_about(context, MessageKind.TAKE_OVER, primary))
+
+
+def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
     """On the replica that another node has chosen. Force needs a term, or a primary that has resigned."""
     if context.myself.primary is None:
         return
@@ -57,7 +60,7 @@ def take_over_if_safe(context: Context, *, force: bool) -> None:
         return
     is_durable = context.terms is not None and context.terms.marker is not None
     is_safe_alone = is_durable or context.myself.primary.has_resigned
-    may_lead = context.has_shard_data and not (followers.is_follower(context) or context.myself.nofailover)
+    may_lead = context.has_shard_data and not (context.is_follower or context.myself.nofailover)
     if may_lead and (is_safe_alone if force else context.primary_link_up or _needs_no_link(context)):
         _record_fault(context, context.myself.primary)
         request(context, force=force)
@@ -65,12 +68,10 @@ def take_over_if_safe(context: Context, *, force: bool) -> None:
         context.log(Level.WARNING, "This node is not ready to take over, as another node asks.")
 
 
-def _needs_no_link(context: Context) -> bool:
+def _needs_no_link(context: FailoverContext) -> bool:
     """Whether our primary is cut off, and we have followed it as far as it has ever announced."""
     is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
-    is_current = (
-        context.primary_last_seen_ms is not None and context.offset >= context.service.announced_offset
-    )
+    is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
     return is_cut_off and is_current and context.terms is None and not data_age.needs_check(context)
 
 
@@ -119,11 +120,11 @@ def announce(context: Context) -> None:
         gossip.send_ping(context, context.manual.replica)
 
 
-def receive_offset(context: Context, sender: Node, header: Header) -> None:
+def receive_offset(context: FailoverContext, sender: Node, header: Header) -> None:
     """On the replica: record the primary's greatest offset, and the first one of its pause."""
     manual = context.manual
     if sender is context.myself.primary:
-        context.service.announced_offset = max(context.service.announced_offset, header.replication_offset)
+        context.announced_offset = max(context.announced_offset, header.replication_offset)
     if not manual.active or manual.replica is not None or sender is not context.myself.primary:
         return
     if manual.primary_offset is None and header.message_flags & MessageFlag.PAUSED:
@@ -152,12 +153,4 @@ def expire(context: Context) -> None:
     if context.manual.active and context.now_ms >= context.manual.until_ms:
         context.log(Level.WARNING, "Manual failover timed out.")
         context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")
-        end(context)
-
-
-def end(context: Context) -> None:
-    """End the manual failover, and resume writes if it paused them."""
-    paused = context.manual.replica is not None
-    context.manual = ManualFailover()
-    if paused:
-        context.emit(ResumeWrites())
+        context.end_manual_failover()

@@ -7,6 +7,7 @@ slots, while another primary may have spares.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
+from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import Node
@@ -24,7 +25,7 @@ def watch_orphans(context: Context) -> None:
             node.orphaned_since_ms = context.now_ms
 
 
-def migrate(context: Context) -> None:
+def migrate(context: FailoverContext) -> None:
     """Move to an orphaned primary if this replica is the designated one.
 
     Why it matters: without a rule, every spare replica would move to the same orphan.

@@ -25,29 +25,29 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import HealthChanged
-from shoal.cluster.failover import manual_failover, voting
-from shoal.cluster.sentinel import quorums, reports, requested_failover
+from shoal.cluster.failover import manual_failover, successors, voting
+from shoal.cluster.failover.context import FailoverContext, Resignation
+from shoal.cluster.health import reports
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import Health, Resignation
+from shoal.cluster.state.health import Health, Report
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.sentinel_state import Report
 from shoal.cluster.state.view import Node
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, the reserve may last for only one."""
 
 
-def record_health(context: Context, event: HealthChanged) -> None:
-    context.health, context.service.why_not_serving = event.health, event.why_not_serving
-    context.service.is_unlinked = event.is_unlinked
+def record_health(context: FailoverContext, event: HealthChanged) -> None:
+    context.health, context.why_not_serving = event.health, event.why_not_serving
+    context.is_unlinked = event.is_unlinked
 
 
-def advance(context: Context) -> None:
+def advance(context: FailoverContext) -> None:
     """Runs in every tick."""
     me = context.myself
-    if me.is_replica or context.service.is_untried:
-        context.service.is_untried = me.is_replica or not any(node.reports_sync for node in me.replicas)
-    if not (context.service.why_not_serving and context.myself.owns_slots):
+    if me.is_replica or context.awaits_first_replica:
+        context.awaits_first_replica = me.is_replica or not any(node.reports_sync for node in me.replicas)
+    if not (context.why_not_serving and context.myself.owns_slots):
         context.resignation = None
         return
     if (state := context.resignation) is None:
@@ -57,7 +57,7 @@ def advance(context: Context) -> None:
     due_ms = max(state.since_ms + context.settings.node_timeout_ms, state.next_attempt_ms)
     if context.now_ms < due_ms or context.manual.active:
         return
-    able = [node for node in quorums.reachable(context) if _can_commit(context, node)]
+    able = [node for node in successors.reachable_nodes(context) if _can_commit(context, node)]
     if isinstance(choice := _choose(context, state, able), str):
         state.disk_tests = 0
         _stay(context, state, choice)
@@ -68,17 +68,17 @@ def advance(context: Context) -> None:
         _ask(context, state, choice)
 
 
-def _waive_link(context: Context, state: Resignation) -> None:
+def _waive_link(context: FailoverContext, state: Resignation) -> None:
     """Writes are paused now, so we accept none even if we catch up before the replica has won."""
     successor = context.manual.replica
     if successor is not None and successor.id in state.asked and successor in _heirs(context):
-        requested_failover.ask_to_force(context, successor, context.myself)
+        manual_failover.ask_to_force(context, successor, context.myself)
 
 
-def _heirs(context: Context) -> list[Node]:
+def _heirs(context: FailoverContext) -> list[Node]:
     """Without durable mode, the replicas that may take over although none can link."""
     replicas = context.myself.replicas
-    if context.terms is not None or not (context.service.is_unlinked and context.settings.awaits_records):
+    if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
         return []
     if not all(
         node.is_working and (each := reports.of(context, node)) and each.is_complete for node in replicas
@@ -88,13 +88,13 @@ def _heirs(context: Context) -> list[Node]:
     return [node for node in replicas if node.replication_offset == offset]
 
 
-def _depends_on_our_saves(context: Context, state: Resignation, able: list[Node]) -> bool:
+def _depends_on_our_saves(context: FailoverContext, state: Resignation, able: list[Node]) -> bool:
     """In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf."""
     others = [node for node in able if not node.is_myself]
     return context.terms is not None and isinstance(_choose(context, state, others), str)
 
 
-def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | str:
+def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> Node | str:
     """The successor, or the reason to stay. Only the nodes in `able` take part."""
     replicas = [node for node in context.myself.replicas if node in able]
     healthy = {
@@ -111,8 +111,10 @@ def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | st
     }
     if not (candidates := linked or _kept_from_linking(context, healthy)):
         return "no replica is healthy"
-    if missing := quorums.what_is_missing(context, able):
-        return "too few voters can vote" if missing == quorums.NO_MAJORITY else "too few nodes have its data"
+    if missing := successors.why_no_quorum(context, able):
+        return (
+            "too few voters can vote" if missing == successors.NO_MAJORITY else "too few nodes have its data"
+        )
     left = len(replicas) - 1 + (context.myself in able)
     if left < context.settings.durable_replicas:
         return "too few nodes could confirm the writes of a new primary"
@@ -122,12 +124,12 @@ def _choose(context: Context, state: Resignation, able: list[Node]) -> Node | st
         node: each for node, each in untried.items() if each.members and node.id in each.members[0].ids
     }
     preferred = members if linked else {}
-    return reports.best_replica(preferred or untried or candidates, is_forced=not linked)
+    return successors.best_replica(preferred or untried or candidates, is_forced=not linked)
 
 
-def _is_linked(context: Context, replica: Node) -> bool:
+def _is_linked(context: FailoverContext, replica: Node) -> bool:
     report = reports.of(context, replica)
-    if context.service.is_unlinked or replica.id in context.progress.stalled:
+    if context.is_unlinked or replica.id in context.progress.stalled:
         return False
     return report is not None and report.has_link
 
@@ -137,11 +139,11 @@ def _can_commit(context: Context, node: Node) -> bool:
     return node.connected and reports.health_of(context, node) is not Health.UNSAVED
 
 
-def _kept_from_linking(context: Context, healthy: dict[Node, Report]) -> dict[Node, Report]:
+def _kept_from_linking(context: FailoverContext, healthy: dict[Node, Report]) -> dict[Node, Report]:
     if context.terms is None:
         return {node: healthy[node] for node in _heirs(context) if node in healthy}
-    is_to_blame = context.service.is_unlinked and (
-        context.settings.awaits_records or not context.service.is_untried
+    is_to_blame = context.is_unlinked and (
+        context.settings.awaits_records or not context.awaits_first_replica
     )
     if not (is_to_blame or context.health in (Health.STUCK, Health.UNSAVED)):
         return {}
@@ -150,19 +152,17 @@ def _kept_from_linking(context: Context, healthy: dict[Node, Report]) -> dict[No
     }
 
 
-def _stay(context: Context, state: Resignation, reason: str) -> None:
+def _stay(context: FailoverContext, state: Resignation, reason: str) -> None:
     """The note is repeated, which shows that it is current."""
     context.record_own(Kind.NO_ELECTION, f"cannot resign: {reason}")
     if reason != state.logged:
         state.logged = reason
-        context.log(
-            Level.WARNING, f"This primary stays although {context.service.why_not_serving}: {reason}."
-        )
+        context.log(Level.WARNING, f"This primary stays although {context.why_not_serving}: {reason}.")
 
 
-def _ask(context: Context, state: Resignation, successor: Node) -> None:
+def _ask(context: FailoverContext, state: Resignation, successor: Node) -> None:
     """The next attempt waits until the voters may vote for another replica."""
-    settings, why = context.settings, context.service.why_not_serving
+    settings, why = context.settings, context.why_not_serving
     wait_ms = settings.manual_failover_timeout_ms + voting.REVOTE_FACTOR * settings.node_timeout_ms
     state.next_attempt_ms, state.disk_tests, state.logged = context.now_ms + wait_ms, 0, ""
     state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}
@@ -171,4 +171,4 @@ def _ask(context: Context, state: Resignation, successor: Node) -> None:
     if context.terms is None or _is_linked(context, successor):
         manual_failover.ask_to_take_over(context, successor)
     else:
-        requested_failover.ask_to_force(context, successor, context.myself)
+        manual_failover.ask_to_force(context, successor, context.myself)

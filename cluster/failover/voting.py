@@ -12,7 +12,7 @@ from shoal.cluster.bus.messages import (
     Update,
 )
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import data_age
+from shoal.cluster.health import data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import field
 from random import Random
 
+from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.layout.hello import Hello, Peer
 from shoal.cluster.layout.planning.inventory import Inventory
 from shoal.cluster.layout.planning.steps import LayoutPlan, Step
 from shoal.cluster.settings import ClusterSettings, Dataset, Layout, Seed
 from shoal.cluster.state.bootstrap_plans import BootstrapPlan
-from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -93,12 +93,14 @@ class ControllerState:
     """Whether this node was forgotten, and asks to be added again."""
 
 
-class LayoutContext(Context):
-    """The context that all protocols share, extended with the layout's own state."""
+class LayoutContext(FailoverContext):
+    """The context of the protocols below, extended with the layout's own state."""
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         super().__init__(view, settings, rng, dataset)
         self.discovery = DiscoveryState()
         self.controller = ControllerState()
+        self.is_new_member = len(view.nodes) == 1
+        """Whether this node has yet to be ready in its cluster (see readiness.py)."""
         self.pending_layout: Layout | None = None
         """The changed `cluster-layout` with which this member has restarted, until it is in the spec."""

@@ -13,7 +13,8 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.events import HostnameResolved, LinkClosed
 from shoal.cluster.layout.context import LayoutContext, SeedConnection
 from shoal.cluster.layout.hello import Hello, Peer, Phase
-from shoal.cluster.membership import links, newcomer
+from shoal.cluster.membership import links
+from shoal.cluster.replacement import newcomer
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import Endpoint
 from shoal.cluster.state.names import bus_address, is_loopback

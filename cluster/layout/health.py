@@ -1,16 +1,4 @@
-"""Node health, as the layout uses it.
-
-A node's peers judge whether it is alive, from the failure detector:
-
-- *working*: connected, and neither PFAIL nor FAIL (`Node.is_working`).
-- *timed out*: PFAIL or FAIL, and its time for a quick restart is over (`Node.has_timed_out`).
-- *lost*: timed out, with evidence beyond our own timer (`Node.is_lost`). It is replaced, and then forgotten.
-
-Its primary judges whether it makes progress (see failover/replica_progress.py):
-
-- *stalled*: it does not. It is replaced, but stays in its shard, as a surplus replica if it recovers.
-
-The node itself judges whether it is useful, and reports that in its status:
+"""What a node reports to the layout about its own health. `shoal.cluster.health` defines the other terms.
 
 - *eligible*: it can take part in a step.
 - *has a copy*: it is an in-sync replica, and counts towards its shard's redundancy.
@@ -18,7 +6,9 @@ The node itself judges whether it is useful, and reports that in its status:
 
 from __future__ import annotations
 
-from shoal.cluster.failover import cluster_state, empty_restart, replica_progress
+from shoal.cluster.failover import empty_restart
+from shoal.cluster.health import cluster_state, replica_progress
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -44,7 +34,7 @@ def stalled_nodes(context: Context) -> frozenset[str]:
     return context.progress.stalled
 
 
-def why_ineligible(context: Context) -> str:
+def why_ineligible(context: LayoutContext) -> str:
     """Explain why this node cannot take part in a step, worded to follow its ID. Empty if it can."""
     if context.myself.is_witness:
         return "is a witness"

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from shoal.cluster.effects import Level
+from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.hello import Peer
 from shoal.cluster.membership import links
 from shoal.cluster.plans import even_ranges
@@ -53,7 +54,7 @@ def _choose_evenly(zones: dict[Endpoint, str], count: int) -> list[Endpoint]:
     return [node for node in by_zone if node in chosen]
 
 
-def install(context: Context, plan: BootstrapPlan) -> None:
+def install(context: LayoutContext, plan: BootstrapPlan) -> None:
     """Create the planned cluster in our view, with one save. From here on, a missing node has failed."""
     view = context.view
     shard_count = plan.layout.shards
@@ -78,7 +79,7 @@ def install(context: Context, plan: BootstrapPlan) -> None:
 
 
 def _install_shard(
-    context: Context, shard_id: str, endpoints: Sequence[Endpoint], slots: int, epoch: int
+    context: LayoutContext, shard_id: str, endpoints: Sequence[Endpoint], slots: int, epoch: int
 ) -> None:
     """Add one shard to our view, with the first endpoint as its primary."""
     me = context.myself

@@ -17,7 +17,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.failover import data_age
+from shoal.cluster.health import data_age
 from shoal.cluster.layout import bootstrap, discovery, health, initial_topology, recovery, rejoin, specs
 from shoal.cluster.layout.context import ControllerState, LayoutContext
 from shoal.cluster.layout.hello import Hello, Peer, Phase
@@ -25,10 +25,10 @@ from shoal.cluster.layout.specs import UNKNOWN_NODE, SpecNotice
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Endpoint
-from shoal.cluster.state.context import Reconfiguration
 from shoal.cluster.state.record import NO_RECORD
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import ClusterView, Link
+from shoal.cluster.voters.context import Reconfiguration
 
 LOG_AFTER_MS = 1000
 """The delay before the first obstacle is logged. At startup, no name has resolved and no node has replied."""

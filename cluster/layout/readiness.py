@@ -24,9 +24,9 @@ from shoal.cluster.voters import keepers, selection
 def advance(context: LayoutContext) -> None:
     """Track whether this node is new, which it is until it has been ready once. Runs in each sweep."""
     if discovery.is_alone(context.view) or context.controller.is_rejoining:
-        context.service.is_new = True
-    elif context.service.is_new and not why_not_ready(context):
-        context.service.is_new = False
+        context.is_new_member = True
+    elif context.is_new_member and not why_not_ready(context):
+        context.is_new_member = False
 
 
 def why_not_ready(context: LayoutContext) -> str:
@@ -38,7 +38,7 @@ def why_not_ready(context: LayoutContext) -> str:
     if view.spec is None:
         return _describe_absent(view.replaces)
     is_spare = not (me.shard_primary.owns_slots or me.is_witness)
-    if not (is_spare or context.service.is_new):
+    if not (is_spare or context.is_new_member):
         return ""
     known = statuses.collect(context, statuses.own(context))
     replicas = observer.desired_replicas(context, view.spec)
@@ -46,7 +46,7 @@ def why_not_ready(context: LayoutContext) -> str:
         return ""
     if reason := _why_under_replicated(context, replicas, known):
         return reason
-    return _why_quorums_unsettled(context, known) if context.service.is_new else ""
+    return _why_quorums_unsettled(context, known) if context.is_new_member else ""
 
 
 def _needs_more_nodes(context: LayoutContext, replicas: int, known: Statuses) -> bool:

@@ -16,11 +16,12 @@ keys may be the only copies, so it keeps them and stays out.
 
 from __future__ import annotations
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.layout import specs
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.specs import REJOIN_REQUEST, UNKNOWN_NODE
-from shoal.cluster.membership import exchange, gossip
+from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.health import Health

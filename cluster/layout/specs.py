@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
+from shoal.cluster.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.layout import discovery
 from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.markers import Term, parse_id

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TypeAlias
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
+from shoal.cluster.exchange import QUESTION, retry_ms
 from shoal.cluster.failover import empty_restart
 from shoal.cluster.layout import health
 from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, retry_ms
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage

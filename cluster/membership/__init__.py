@@ -1,5 +1,5 @@
-"""How nodes find each other and stay in contact. Start with links.py, then gossip.py.
+"""How nodes find each other, stay in contact and detect failures.
 
-hostnames.py and probes.py find nodes whose addresses have changed. With vacancies.py and newcomer.py, an
-empty node takes the place of a lost one.
+Start with links.py, then gossip.py and failure_detection.py. hostnames.py and probes.py find nodes whose
+addresses have changed, and pong_times.py saves pings in large clusters.
 """

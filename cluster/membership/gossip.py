@@ -20,14 +20,16 @@ from shoal.cluster.bus.messages import (
     Ping,
 )
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import data_age
+from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import links, pong_times, probes
-from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.names import safe_human_name
+from shoal.cluster.state.shards import peer_shard
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
+from shoal.cluster.voters.context import VotersContext
 
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
@@ -86,7 +88,7 @@ def broadcast_pong(context: Context) -> None:
     messages: dict[tuple[MessageFlag, Extensions], Ping] = {}
     for node in context.view.others():
         if node.connected and not node.handshake:
-            flags = outdated_handoffs.flags_for(context, node)
+            flags = _handoff_flags(context, node)
             extensions = _extensions_for(context, node)
             if (flags, extensions) not in messages:
                 messages[flags, extensions] = Ping(
@@ -203,11 +205,33 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
     return Ping(
         kind,
-        context.header(outdated_handoffs.flags_for(context, receiver)),
+        context.header(_handoff_flags(context, receiver)),
         _entries(context, receiver, _usual_entries(context)),
         _extensions_for(context, receiver),
         pong_times.build(context.view, receiver),
     )
+
+
+def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
+    """Return the flags that report our handoffs with the receiver (see slot_owners/outdated_handoffs.py)."""
+    flags = MessageFlag.NOT_EXPORTING
+    for handoff in context.view.handoffs.values():
+        peers = peer_shard(context.view, handoff)
+        if receiver is not None and receiver not in peers:
+            continue
+        if handoff.stage is Stage.ACCEPTED:
+            flags |= MessageFlag.IMPORTING
+        elif handoff.stage in YIELDING:
+            flags = flags & ~MessageFlag.NOT_EXPORTING | _export_flag(context, receiver, peers.primary)
+    return flags
+
+
+def _export_flag(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
+    """Our record may be for a later handoff with the receiver's successor, or be outdated itself."""
+    if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
+        return MessageFlag.EXPORT_IN_DOUBT
+    is_in_doubt = cluster_state.may_be_replaced(context, context.now_ms)
+    return MessageFlag.EXPORT_IN_DOUBT if is_in_doubt else MessageFlag.EXPORTING
 
 
 def _usual_entries(context: Context) -> int:
@@ -308,7 +332,7 @@ def _unsent_forgotten(context: Context, receiver: Node) -> list[ForgottenNode]:
 # Receiving gossip
 
 
-def receive(context: Context, sender: Node, message: Ping) -> None:
+def receive(context: VotersContext, sender: Node, message: Ping) -> None:
     """Apply a known node's gossip and extensions. For failure reports, see failure_detection.py."""
     for entry in message.gossip:
         node = context.view.nodes.get(entry.node)
@@ -397,7 +421,7 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
         context.persist()
 
 
-def _receive_extensions(context: Context, sender: Node, extensions: Extensions) -> None:
+def _receive_extensions(context: VotersContext, sender: Node, extensions: Extensions) -> None:
     # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
     # a failover from a slot that moved to another shard.
     if extensions.shard_id or not sender.shard_primary.shard_id:
@@ -449,7 +473,7 @@ def is_forgotten(context: Context, node_id: str) -> bool:
     return False
 
 
-def forget_node(context: Context, node: Node, ttl_s: int) -> None:
+def forget_node(context: VotersContext, node: Node, ttl_s: int) -> None:
     """Remove a node and ignore gossip about it for `ttl_s`.
 
     Otherwise, any peer that still knows the node would add it again.

@@ -11,9 +11,9 @@ from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.events import LinkClosed
 from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.history import Kind, Note, error_tags
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
-from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.view import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000

@@ -17,13 +17,13 @@ Why it ends: the reports and the manual failover each have a deadline.
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import AnswerAdmin, AnswerFailover
-from shoal.cluster.failover import manual_failover
-from shoal.cluster.sentinel import quorums, reports
+from shoal.cluster.failover import manual_failover, successors
+from shoal.cluster.health import reports
+from shoal.cluster.sentinel.context import FailoverRequest, SentinelContext, Wish
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.sentinel_state import MODULE_ID, FailoverRequest, MessageKind, Wish
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.health import MessageKind
+from shoal.cluster.state.view import Node
 
 ANSWER_MS = 1000
 """How long a node may take to send its report, or to act on a choice."""
@@ -38,7 +38,7 @@ NO_PRIMARY = (
 TIMED_OUT = "ERR The failover has timed out. See the log of the replicas"
 
 
-def begin(context: Context, primary: Node) -> AnswerAdmin:
+def begin(context: SentinelContext, primary: Node) -> AnswerAdmin:
     """Refuse at once what cannot work. After any other answer, `AnswerFailover` follows."""
     state = context.sentinel
     if state.request is not None or (context.manual.active and state.wish is None):
@@ -47,15 +47,15 @@ def begin(context: Context, primary: Node) -> AnswerAdmin:
         state.wish.was_asked_here = True
         context.emit(AnswerFailover())
         return AnswerAdmin()
-    if isinstance(refusal := _choose(context, primary, quorums.reachable(context)), str):
+    if isinstance(refusal := _choose(context, primary, successors.reachable_nodes(context)), str):
         return AnswerAdmin(refusal, is_error=True)
     state.request = FailoverRequest(primary, context.now_ms + ANSWER_MS)
     _note_wish(context, primary.id).was_asked_here = True
-    context.broadcast(message_about(context, MessageKind.QUESTION, primary))
+    context.broadcast(reports.message_about(context, MessageKind.QUESTION, primary))
     return AnswerAdmin()
 
 
-def _note_wish(context: Context, primary: str) -> Wish:
+def _note_wish(context: SentinelContext, primary: str) -> Wish:
     state = context.sentinel
     if state.wish is None or state.wish.primary != primary or _is_back(context, state.wish):
         state.wish = Wish(primary, 0)
@@ -70,24 +70,19 @@ def _is_back(context: Context, wish: Wish) -> bool:
     return wish.is_fulfilled and owner is not None and owner.id == wish.primary
 
 
-def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
-    me, request = context.myself, context.sentinel.request
-    if message.kind == MessageKind.REPORT:
-        reports.receive(context, sender, message.payload, link)
-        if request is not None:
-            request.answered.add(sender.id)
-    elif (named := context.view.nodes.get(message.payload.decode("latin-1"))) is None:
-        return
-    elif message.kind == MessageKind.QUESTION:
-        _note_wish(context, named.id)
-        reports.send(context, sender)
-    elif message.kind == MessageKind.HAND_OVER:
-        _hand_over(context, named)
-    elif message.kind == MessageKind.TAKE_OVER and named is me.primary:
-        manual_failover.take_over_if_safe(context, force=True)
+def record_report(context: SentinelContext, sender: Node) -> None:
+    """Count a node's report as its answer to our pending request."""
+    if context.sentinel.request is not None:
+        context.sentinel.request.answered.add(sender.id)
 
 
-def advance(context: Context) -> None:
+def receive_question(context: SentinelContext, sender: Node, primary: Node) -> None:
+    """Note that a client has asked `sender` to replace `primary`, and reply with a fresh report."""
+    _note_wish(context, primary.id)
+    reports.send(context, sender)
+
+
+def advance(context: SentinelContext) -> None:
     """Runs after every event."""
     state, owner = context.sentinel, context.view.slot_owner[0]
     if (wish := state.wish) is not None:
@@ -105,14 +100,14 @@ def advance(context: Context) -> None:
         _answer(context, TIMED_OUT)
 
 
-def _answer(context: Context, error: str = "") -> None:
+def _answer(context: SentinelContext, error: str = "") -> None:
     context.sentinel.request = None
     context.emit(AnswerFailover(error))
 
 
-def _choose_when_answered(context: Context, request: FailoverRequest) -> None:
+def _choose_when_answered(context: SentinelContext, request: FailoverRequest) -> None:
     """A node that never reports counts while it is connected."""
-    expected = [node for node in quorums.reachable(context) if node.connected]
+    expected = [node for node in successors.reachable_nodes(context) if node.connected]
     present = [
         node
         for node in expected
@@ -129,18 +124,18 @@ def _choose_when_answered(context: Context, request: FailoverRequest) -> None:
     if primary not in present and choice.is_myself:
         manual_failover.take_over_if_safe(context, force=True)
     elif primary not in present:
-        ask_to_force(context, choice, primary)
+        manual_failover.ask_to_force(context, choice, primary)
     elif primary.is_myself:
-        _hand_over(context, choice)
+        hand_over(context, choice)
     elif reports.of(context, primary) is None:
         manual_failover.ask_to_take_over(context, choice)
     else:
-        context.send(primary.link, message_about(context, MessageKind.HAND_OVER, choice))
+        context.send(primary.link, reports.message_about(context, MessageKind.HAND_OVER, choice))
 
 
 def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
     """The best replica, or the error for the client."""
-    if missing := quorums.what_is_missing(context, present):
+    if missing := successors.why_no_quorum(context, present):
         return f"NOQUORUM {missing}"
     replicas = [node for node in primary.replicas if node in present and not node.nofailover]
     known = {node: report for node in replicas if (report := reports.of(context, node)) and report.may_lead}
@@ -148,25 +143,17 @@ def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
         durable = {node: report for node, report in known.items() if report.members}
         if not durable:
             return NO_PRIMARY if known else NO_REPLICA
-        return reports.best_replica(durable, is_forced=True)
+        return successors.best_replica(durable, is_forced=True)
     if linked := {node: each for node, each in known.items() if each.has_link and not each.health.is_broken}:
-        return reports.best_replica(linked, is_forced=False)
+        return successors.best_replica(linked, is_forced=False)
     # The link of a node without a report may work. If it does not, the manual failover times out.
     unknown = [node for node in replicas if node.replication_offset and reports.of(context, node) is None]
     return min(unknown, key=lambda node: node.id) if unknown else NO_REPLICA
 
 
-def _hand_over(context: Context, replica: Node) -> None:
+def hand_over(context: SentinelContext, replica: Node) -> None:
     """On the primary. Under load, two nodes may see different offsets and make different choices."""
     wish = _note_wish(context, context.myself.id) if replica.primary is context.myself else None
     if wish is not None and not context.manual.active and context.now_ms >= wish.next_choice_ms:
         wish.next_choice_ms = context.now_ms + ANSWER_MS
         manual_failover.ask_to_take_over(context, replica)
-
-
-def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
-    context.send(replica.link, message_about(context, MessageKind.TAKE_OVER, primary))
-
-
-def message_about(context: Context, kind: MessageKind, node: Node) -> Module:
-    return Module(context.header(), MODULE_ID, kind, node.id.encode())

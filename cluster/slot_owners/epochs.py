@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import outdated_handoffs
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
@@ -76,7 +77,7 @@ def bump_without_consensus(context: Context) -> bool:
     return True
 
 
-def resolve_collision(context: Context, sender: Node, config_epoch: int) -> None:
+def resolve_collision(context: SlotContext, sender: Node, config_epoch: int) -> None:
     """Give one of two primaries with the same config epoch a fresh one.
 
     How it arises: an import, a TAKEOVER or a manual bump moves a node's epoch without a vote, and nodes that

@@ -11,9 +11,10 @@ from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
@@ -53,7 +54,7 @@ def refuse_if_recorded(context: Context, slots: int) -> None:
 # Records
 
 
-def handle(context: Context, event: HandoffEvent) -> None:
+def handle(context: SlotContext, event: HandoffEvent) -> None:
     match event:
         case RecordHandoff(handoff):
             _record(context, handoff)
@@ -69,7 +70,7 @@ def handle(context: Context, event: HandoffEvent) -> None:
             open_slots.drop_stale_marks(context)
 
 
-def _record(context: Context, handoff: Handoff) -> None:
+def _record(context: SlotContext, handoff: Handoff) -> None:
     if not context.view.handoffs:
         context.announced_slots = context.myself.shard_primary.slot_bits
     context.view.handoffs[handoff.name] = handoff
@@ -78,7 +79,7 @@ def _record(context: Context, handoff: Handoff) -> None:
     context.persist(fsync=True)
 
 
-def _drop(context: Context, name: str) -> None:
+def _drop(context: SlotContext, name: str) -> None:
     context.view.handoffs.pop(name, None)
     if not context.view.handoffs:
         context.last_headers.clear()
@@ -86,7 +87,7 @@ def _drop(context: Context, name: str) -> None:
     context.persist(fsync=True)
 
 
-def drop_all(context: Context) -> None:
+def drop_all(context: SlotContext) -> None:
     for name in list(context.view.handoffs):
         _drop(context, name)
 
@@ -129,7 +130,7 @@ def given_to(view: ClusterView, claimant: Node) -> int:
 # Progress
 
 
-def receive_header(context: Context, sender: Node, header: Header, link: Link) -> None:
+def receive_header(context: SlotContext, sender: Node, header: Header, link: Link) -> None:
     """Remember what a node reports, and pass the target's claim on to a replica that has missed it.
 
     If the target failed right after its claim, that replica would get no votes with the old epoch.
@@ -153,7 +154,7 @@ def unannounced(view: ClusterView, slots: int) -> int:
     return slots & view.assigned_bits & ~expected
 
 
-def advance(context: Context) -> None:
+def advance(context: SlotContext) -> None:
     """Announce a change of owner without delay, and update the records. Runs after every event."""
     me = context.myself
     if context.announced_slots != me.shard_primary.slot_bits:
@@ -171,7 +172,7 @@ def advance(context: Context) -> None:
                 gossip.send_ping(context, node)
 
 
-def _advance_source(context: Context, handoff: Handoff) -> None:
+def _advance_source(context: SlotContext, handoff: Handoff) -> None:
     view = context.view
     if peer_shard(view, handoff).primary in (None, view.myself):
         keepers.agree(context, outdated_handoffs.news_for_record(context, handoff))
@@ -185,7 +186,7 @@ def _advance_source(context: Context, handoff: Handoff) -> None:
         _record(context, replace(handoff, stage=Stage.TRIMMING))
 
 
-def _advance_target(context: Context, handoff: Handoff) -> None:
+def _advance_target(context: SlotContext, handoff: Handoff) -> None:
     view = context.view
     if _exclude_reassigned(context, handoff) or _exclude_returned(context, handoff):
         return
@@ -202,14 +203,14 @@ def _advance_target(context: Context, handoff: Handoff) -> None:
         _drop(context, handoff.name)
 
 
-def _must_defend(context: Context, handoff: Handoff) -> bool:
+def _must_defend(context: SlotContext, handoff: Handoff) -> bool:
     source = outdated_handoffs.source_of(context.view, handoff)
     if source is None or outdated_handoffs.is_closed(context, handoff):
         return False
     return source.config_epoch >= context.myself.config_epoch
 
 
-def _is_disputed(context: Context, handoff: Handoff) -> bool:
+def _is_disputed(context: SlotContext, handoff: Handoff) -> bool:
     """Whether the source still claims the slots, or one of our replicas has seen our claim lose."""
     me = context.myself
     return bool(outdated_handoffs.claimed_by_source(context, handoff)) or any(
@@ -219,7 +220,7 @@ def _is_disputed(context: Context, handoff: Handoff) -> bool:
     )
 
 
-def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
+def _exclude_reassigned(context: SlotContext, handoff: Handoff) -> bool:
     """Leave out the slots that an operator has forced on a third shard. Returns whether there were any.
 
     That shard lacks their keys, so they are kept for `shoal fix`.
@@ -231,7 +232,7 @@ def _exclude_reassigned(context: Context, handoff: Handoff) -> bool:
     return bool(taken)
 
 
-def _exclude_returned(context: Context, handoff: Handoff) -> bool:
+def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
     """Leave out the slots that the source serves again. Returns whether there were any."""
     source = outdated_handoffs.source_of(context.view, handoff)
     returned = outdated_handoffs.claimed_by_source(context, handoff)
@@ -245,7 +246,7 @@ def _exclude_returned(context: Context, handoff: Handoff) -> bool:
     return True
 
 
-def _exclude(context: Context, handoff: Handoff, slots: int) -> None:
+def _exclude(context: SlotContext, handoff: Handoff, slots: int) -> None:
     if slots == handoff.slots:
         _drop(context, handoff.name)
     else:
@@ -279,7 +280,7 @@ def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
     return [node for node in replicas if node.id not in stalled] or replicas
 
 
-def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
+def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     """The nodes of both shards that have yet to report the new owner. The records stay until there are none.
 
     A replica's header has its primary's slots as the replica knows them, which are those that it would claim
@@ -306,14 +307,14 @@ def _uninformed(context: Context, handoff: Handoff) -> list[Node]:
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
 
 
-def ping_uninformed(context: Context) -> None:
+def ping_uninformed(context: SlotContext) -> None:
     """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
     for node in _awaited(context):
         if not node.ping_sent_ms:
             gossip.send_ping(context, node)
 
 
-def _awaited(context: Context) -> list[Node]:
+def _awaited(context: SlotContext) -> list[Node]:
     view = context.view
     nodes: list[Node] = []
     for handoff in view.handoffs.values() if view.myself.is_primary else ():

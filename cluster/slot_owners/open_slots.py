@@ -25,8 +25,9 @@ from shoal.cluster.events import (
     SetSlotNode,
     SetSlotStable,
 )
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import epochs
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import Node
@@ -210,19 +211,19 @@ def drop_stale_marks(context: Context) -> None:
 # Competing claims at the end of a migration
 
 
-def protect_import(context: Context, slot: int, source: Node | None) -> None:
+def protect_import(context: SlotContext, slot: int, source: Node | None) -> None:
     """Record that we finished importing a slot, which `source` may still claim."""
     if source is not None:
         context.imported_bits[source] = context.imported_bits.get(source, 0) | 1 << slot
 
 
-def unprotect_import(context: Context, slot: int) -> None:
+def unprotect_import(context: SlotContext, slot: int) -> None:
     """Stop protecting an imported slot from its source's claim, because an operator is moving it again."""
     for source in context.imported_bits:
         context.imported_bits[source] &= ~(1 << slot)
 
 
-def confirm_imports(context: Context, claimant: Node, claimed: int) -> None:
+def confirm_imports(context: SlotContext, claimant: Node, claimed: int) -> None:
     """Stop protecting imported slots that their source has stopped claiming. A replica claims none."""
     if claimant.is_replica:
         context.imported_bits.pop(claimant, None)
@@ -233,7 +234,7 @@ def confirm_imports(context: Context, claimant: Node, claimed: int) -> None:
             del context.imported_bits[source]
 
 
-def adjust_for_migration(context: Context, claimant: Node, contested: int, won: int) -> int:
+def adjust_for_migration(context: SlotContext, claimant: Node, contested: int, won: int) -> int:
     """Adjust the slots `won` by a claim when only one side knows that a migration has ended.
 
     How it arises: the target finishes a migration and claims the slot. Before that claim reaches the source,

@@ -19,36 +19,15 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster.bus.messages import Header, MessageFlag
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.record import Move, Record
 from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
-
-
-def flags_for(context: Context, receiver: Node | None) -> MessageFlag:
-    """What a ping says about our handoffs with the receiver."""
-    flags = MessageFlag.NOT_EXPORTING
-    for handoff in context.view.handoffs.values():
-        peers = peer_shard(context.view, handoff)
-        if receiver is not None and receiver not in peers:
-            continue
-        if handoff.stage is Stage.ACCEPTED:
-            flags |= MessageFlag.IMPORTING
-        elif handoff.stage in YIELDING:
-            flags = flags & ~MessageFlag.NOT_EXPORTING | _word_for(context, receiver, peers.primary)
-    return flags
-
-
-def _word_for(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
-    """Our record may be for a later handoff with the receiver's successor, or be outdated itself."""
-    if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
-        return MessageFlag.EXPORT_IN_DOUBT
-    is_in_doubt = cluster_state.may_be_replaced(context, context.now_ms)
-    return MessageFlag.EXPORT_IN_DOUBT if is_in_doubt else MessageFlag.EXPORTING
 
 
 def needs_our_word(view: ClusterView, target: Header) -> bool:
@@ -56,7 +35,7 @@ def needs_our_word(view: ClusterView, target: Header) -> bool:
     return MessageFlag.IMPORTING in target.message_flags and target.config_epoch <= view.myself.config_epoch
 
 
-def may_take_epoch(context: Context, handoff: Handoff) -> bool:
+def may_take_epoch(context: SlotContext, handoff: Handoff) -> bool:
     """Whether the target may claim or defend the slots with a new epoch."""
     view = context.view
     if own_shard(view).acting_primary is not view.myself or unheard(context, handoff):
@@ -81,7 +60,7 @@ def news_for_record(context: Context, handoff: Handoff) -> Record:
     return Record(moves=moves, epoch=context.view.current_epoch)
 
 
-def is_latest(context: Context, handoff: Handoff) -> bool:
+def is_latest(context: SlotContext, handoff: Handoff) -> bool:
     """Whether the keepers know of no later migration of the slots, nor of a successor that has claimed them.
 
     A refused migration is in the record too. So while the source has ours open, its others do not count.
@@ -105,13 +84,13 @@ def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_sourc
     )
 
 
-def may_resolve_collision(context: Context) -> bool:
+def may_resolve_collision(context: SlotContext) -> bool:
     """The epoch that ends a collision counts for the slots of our records too."""
     records = context.view.handoffs.values()
     return all(may_take_epoch(context, each) for each in records if each.stage is Stage.ACCEPTED)
 
 
-def unheard(context: Context, handoff: Handoff) -> list[Node]:
+def unheard(context: SlotContext, handoff: Handoff) -> list[Node]:
     """The nodes whose header the target still needs."""
     view, headers = context.view, context.last_headers
     if view.current_epoch <= handoff.epoch:
@@ -127,7 +106,7 @@ def unheard(context: Context, handoff: Handoff) -> list[Node]:
     return [node for node in nodes if node.id not in heard]
 
 
-def is_closed(context: Context, handoff: Handoff) -> bool:
+def is_closed(context: SlotContext, handoff: Handoff) -> bool:
     """Whether the source has said that it has no record. Any slots that it claims, it serves."""
     header = _header_of_source(context, handoff)
     if header is None or header.current_epoch <= handoff.epoch or header.replica_of is not None:
@@ -135,19 +114,19 @@ def is_closed(context: Context, handoff: Handoff) -> bool:
     return MessageFlag.NOT_EXPORTING in header.message_flags
 
 
-def claimed_by_source(context: Context, handoff: Handoff) -> int:
+def claimed_by_source(context: SlotContext, handoff: Handoff) -> int:
     """Until we hear from the source, it may claim all of the slots."""
     if (header := _header_of_source(context, handoff)) is not None:
         return handoff.slots & bitmap_to_bits(header.slots)
     return 0 if source_of(context.view, handoff) is None else handoff.slots
 
 
-def _is_open(context: Context, handoff: Handoff) -> bool:
+def _is_open(context: SlotContext, handoff: Handoff) -> bool:
     is_exporting = _source_says(context, handoff, MessageFlag.EXPORTING)
     return is_exporting or claimed_by_source(context, handoff) == handoff.slots
 
 
-def _source_says(context: Context, handoff: Handoff, flag: MessageFlag) -> bool:
+def _source_says(context: SlotContext, handoff: Handoff, flag: MessageFlag) -> bool:
     header = _header_of_source(context, handoff)
     return header is not None and flag in header.message_flags
 
@@ -158,6 +137,6 @@ def source_of(view: ClusterView, handoff: Handoff) -> Node | None:
     return None if source is None or source in own_shard(view) else source
 
 
-def _header_of_source(context: Context, handoff: Handoff) -> Header | None:
+def _header_of_source(context: SlotContext, handoff: Handoff) -> Header | None:
     source = source_of(context.view, handoff)
     return None if source is None else context.last_headers.get(source.id)

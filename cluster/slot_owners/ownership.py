@@ -10,9 +10,10 @@ from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
-from shoal.cluster.failover import cluster_state, data_age, failure_detection, manual_failover
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.health import cluster_state, data_age
+from shoal.cluster.membership import failure_detection, gossip, links
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_records import YIELDING, Stage
@@ -20,7 +21,7 @@ from shoal.cluster.state.shards import own_shard, successor_of
 from shoal.cluster.state.view import Link, Node
 
 
-def receive_claim(context: Context, sender: Node, header: Header, link: Link) -> None:
+def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link) -> None:
     """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
     claimant = sender.shard_primary
     if context.view.handoffs:
@@ -36,7 +37,7 @@ def receive_claim(context: Context, sender: Node, header: Header, link: Link) ->
     send_update(context, sender.link, header, claimed & ~sender.shard_primary.slot_bits)
 
 
-def inherit_slots(context: Context, sender: Node) -> None:
+def inherit_slots(context: SlotContext, sender: Node) -> None:
     """Take over slots that our old primary acquired before it knew that we had replaced it.
 
     How it arises: a primary finishes importing a slot. Its replica is promoted before it learns of that, and
@@ -104,7 +105,7 @@ def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
         owner.dropped_claim_ms = context.now_ms
 
 
-def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed: int) -> None:
+def _resolve_claim(context: SlotContext, claimant: Node, config_epoch: int, claimed: int) -> None:
     """Assign to `claimant` the slots that its claim wins.
 
     How it arises: after a failover or a migration, the old and the new owner both claim a slot until the old
@@ -135,7 +136,7 @@ def _resolve_claim(context: Context, claimant: Node, config_epoch: int, claimed:
         reassign_slots(context, claimant, won)
 
 
-def reassign_slots(context: Context, claimant: Node, won: int) -> None:
+def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     """Give slots to `claimant`, and change our role if our primary lost its last slot.
 
     A primary that loses its last slot was failed over or drained, so it and its replicas follow the new
@@ -217,7 +218,7 @@ def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
     )
 
 
-def _follow_new_owner(context: Context, primary: Node) -> None:
+def _follow_new_owner(context: SlotContext, primary: Node) -> None:
     context.log(
         Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
     )
@@ -240,14 +241,14 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
             return
 
 
-def receive_update(context: Context, message: Update) -> None:
+def receive_update(context: SlotContext, message: Update) -> None:
     """Handle an UPDATE: a third node reports an owner's newer claim."""
     node = context.view.nodes.get(message.node)
     if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
 
 
-def _accept_indirect_claim(context: Context, node: Node, config_epoch: int, slots: bytes) -> None:
+def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, slots: bytes) -> None:
     """Apply a claim made on behalf of `node` if its epoch is newer than the one we know.
 
     Claims about this node are ignored: it decides its own role, slots and epoch.
@@ -289,7 +290,7 @@ def predates_promotion(context: Context, sender: Node, header: Header, link: Lin
     )
 
 
-def receive_role(context: Context, sender: Node, header: Header, shard_id: str | None) -> None:
+def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: str | None) -> None:
     """Accept the role that a node reports for itself.
 
     When a primary becomes a replica, the same packet carries the slots of its new primary. Applying that
@@ -353,7 +354,7 @@ def _record_promotion(
             context.yields_until_ms = context.now_ms + context.settings.node_timeout_ms
 
 
-def follow_grandparent(context: Context) -> None:
+def follow_grandparent(context: SlotContext) -> None:
     """If our primary became a replica, follow its primary. A cluster has no chained replication."""
     primary = context.myself.primary
     if primary is None or not primary.is_replica or primary.primary is None:
@@ -362,7 +363,7 @@ def follow_grandparent(context: Context) -> None:
         become_replica(context, primary.primary)
 
 
-def follow_successor(context: Context) -> None:
+def follow_successor(context: SlotContext) -> None:
     """Follow the winner of a failover during our shard's first import. No loss of slots shows that one.
 
     A replica leaves the decision to its primary, unless that has failed. A durable primary goes by the term
@@ -380,7 +381,7 @@ def follow_successor(context: Context) -> None:
             become_replica(context, successor)
 
 
-def recognize_successor(context: Context, sender: Node, shard_id: str | None) -> None:
+def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None) -> None:
     """Follow a primary that turns out to be our shard's only after it has taken the slots.
 
     How it arises: a replica joins our shard and takes over while we are down. Its claim reaches us before its
@@ -396,7 +397,7 @@ def recognize_successor(context: Context, sender: Node, shard_id: str | None) ->
         open_slots.update_marks(context, sender, sender.slot_bits)
 
 
-def become_replica(context: Context, primary: Node) -> None:
+def become_replica(context: SlotContext, primary: Node) -> None:
     """Start replicating from `primary`, and end any manual failover.
 
     Within a shard, the dataset and its open slots stay valid. After a move to another shard, we have no
@@ -421,7 +422,7 @@ def become_replica(context: Context, primary: Node) -> None:
     links.follow(context, primary)
     context.changed(announce=True)
     context.persist(fsync=True)
-    manual_failover.end(context)
+    context.end_manual_failover()
 
 
 def become_primary(context: Context) -> None:
@@ -434,10 +435,10 @@ def become_primary(context: Context) -> None:
     context.emit(BecomePrimary())
     context.changed(announce=True)
     context.persist(fsync=True)
-    manual_failover.end(context)
+    context.end_manual_failover()
 
 
-def leave_shard(context: Context) -> None:
+def leave_shard(context: SlotContext) -> None:
     """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
     me, view = context.myself, context.view
     handoffs.drop_all(context)
@@ -447,7 +448,7 @@ def leave_shard(context: Context) -> None:
     if me.is_replica:
         become_primary(context)
         context.emit(ResetDataset())
-    manual_failover.end(context)
+    context.end_manual_failover()
     context.election = Election()
     view.close_all_slots()
     context.imported_bits.clear()

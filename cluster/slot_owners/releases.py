@@ -15,6 +15,7 @@ from __future__ import annotations
 from shoal.cluster.membership import gossip
 from shoal.cluster.membership.links import handshake_timeout_ms
 from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import Node, Release
 
@@ -24,7 +25,7 @@ def begin(context: Context, slot: int, target: Node) -> None:
     _ask(context, release)
 
 
-def advance(context: Context) -> None:
+def advance(context: SlotContext) -> None:
     """Runs after every event."""
     view = context.view
     for slot, release in list(view.releases.items()):

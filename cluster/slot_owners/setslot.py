@@ -7,14 +7,15 @@ then sends NODE to the target and to the source. Only NODE changes the owner.
 from __future__ import annotations
 
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases
+from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.view import Node
 from shoal.cluster.voters import keepers
 
 
-def set_slot(context: Context, request: SetSlot) -> None:
+def set_slot(context: SlotContext, request: SetSlot) -> None:
     """Execute one SETSLOT. Raises AdminError with Redis's error text.
 
     The save skips fsync, or moving a thousand slots would wait for thousands of fsyncs on every node. After a
@@ -76,7 +77,7 @@ def _refuse_other_target(context: Context, request: SetSlotMigrating) -> None:
         raise AdminError(f"Slot {request.slot} is already migrating to {target.id}")
 
 
-def _set_migrating(context: Context, slot: int, node_id: str) -> None:
+def _set_migrating(context: SlotContext, slot: int, node_id: str) -> None:
     if context.view.slot_owner[slot] is not context.myself:
         raise AdminError(f"I'm not the owner of hash slot {slot}")
     context.view.mark_migrating(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
@@ -90,7 +91,7 @@ def _set_importing(context: Context, slot: int, node_id: str) -> None:
     context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
 
 
-def _set_node(context: Context, request: SetSlotNode) -> None:
+def _set_node(context: SlotContext, request: SetSlotNode) -> None:
     """Assign a slot as the operator requests, first on the target and then on the source.
 
     When the target finishes the import, it takes an epoch above all others. Its claim must beat the source's,
@@ -111,7 +112,7 @@ def _set_node(context: Context, request: SetSlotNode) -> None:
     context.changed(announce=node is me)
 
 
-def _give_away(context: Context, slot: int, node: Node, *, may_wait: bool) -> None:
+def _give_away(context: SlotContext, slot: int, node: Node, *, may_wait: bool) -> None:
     if context.dataset.count_keys_in_slot(slot):
         raise AdminError(
             f"Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."

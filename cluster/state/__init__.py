@@ -1,12 +1,11 @@
-"""What a node knows about the cluster. The rules change it through the `Context`.
+"""The state that several protocols share. Start with view.py, then context.py.
 
-Start with view.py, then context.py.
+A protocol's own state is in the context.py of its package. A value is here for one of these reasons:
 
-- The view: view, shards, names, invariants.
-- Whether a node can serve: health.
-- A step and its save: context, variables, saved, restoring, unsaved.
-- Values that outlive a restart: handoff_records (slot migrations); markers and term_state (durable mode).
-- The voters and the cluster record: voter_list, record.
-- The part of the layout that the view holds: spec, bootstrap_plans, layout_status.
-- Events for operators: history, changes.
+- nodes.conf stores it, and is written as a whole: variables, saved, restoring, unsaved, and the values in
+  handoff_records, markers, voter_list, record, spec, bootstrap_plans, client_addresses and former_addresses.
+- It belongs to a peer or a link, and ends with that: view, layout_status.
+- The packet header or a lower layer reads it: context, health, term_state.
+
+shards, names and invariants query and check a view. history and changes record events for operators.
 """

@@ -26,17 +26,14 @@ from shoal.cluster.bus.messages import (
     Publish,
     Update,
 )
-from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, Send
+from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, ResumeWrites, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
-from shoal.cluster.state.health import Health, ProgressTracker, Resignation, Service
+from shoal.cluster.state.health import Health, ProgressTracker, Report
 from shoal.cluster.state.history import History, Kind, Note, Tag
 from shoal.cluster.state.markers import Marker
-from shoal.cluster.state.replacements import Replacing
-from shoal.cluster.state.sentinel_state import SentinelState
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Link, Node
-from shoal.cluster.state.voter_list import Ballot
 from shoal.support.lazy_dataclasses import dataclass
 
 MAX_INTRODUCED = 10
@@ -66,17 +63,6 @@ def packet_count(message: Message) -> int:
 
 class AdminError(Exception):
     """A CLUSTER subcommand was refused and changed nothing. The message is the reply without `ERR `."""
-
-
-@dataclass(slots=True)
-class Promotion:
-    """How this node last took over its shard."""
-
-    epoch: int
-    predecessor: Node | None
-    """The primary that we replaced, until it reports that it is a replica."""
-    outsiders: frozenset[Node]
-    """The nodes that belonged to other primaries with slots, whatever their shard ids."""
 
 
 @dataclass(slots=True)
@@ -126,31 +112,6 @@ class ManualFailover:
 
 
 @dataclass(slots=True)
-class Silence:
-    """The wait of a primary that has restarted empty (see empty_restart.py)."""
-
-    since_ms: int = 0
-    """When the silence began or, afterward, when it ended."""
-    resigned_on: frozenset[int] = frozenset()
-    """The open links on which we have sent FAIL about ourselves."""
-    newer: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """If our files are only old: the stamps of the replicas that are ahead of them."""
-    has_warned: bool = False
-
-
-@dataclass(slots=True)
-class Reconfiguration:
-    """This process's part in changing the voters, or the keepers (see reconfiguration.py)."""
-
-    own_ballot: Ballot | None = None
-    """The last ballot that this process has taken."""
-    next_ballot_ms: int = 0
-    """Until then, we let the latest ballot work, and take none of our own."""
-    is_forced: bool = False
-    """Whether an operator has told us to go on without lost keepers."""
-
-
-@dataclass(slots=True)
 class Announcement:
     """What this node has to tell all others before their next routine ping (see gossip.py)."""
 
@@ -179,20 +140,10 @@ class Context:
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
         self.data_shard = ""
         """The shard whose data the dataset is, if that is known (see shard_data.py)."""
-        self.promotion: Promotion | None = None
         self.yields_until_ms = 0
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
-        self.imported_bits: dict[Node, int] = {}
-        """Slots that we imported and that their source may still claim, by source."""
-        self.asked_epoch = 0
-        self.last_headers: dict[str, Header] = {}
-        """During a handoff: the header of each node's latest ping, and the epoch in which we last asked."""
-        self.announced_slots = 0
-        """During a handoff: the slots of our shard when we last announced them."""
         self.primary_link_up = False
         self.primary_link_lost_ms = 0
-        self.primary_link_lost_offset = 0
-        self.may_take_over_early = True
         self.primary_last_seen_ms: int | None = None
         self.has_current_files = True
         """Whether a restart would bring back the dataset."""
@@ -201,28 +152,22 @@ class Context:
 
         self.election = Election()
         self.manual = ManualFailover()
-        self.sentinel = SentinelState()
-        self.health, self.service = Health.OK, Service(is_new=len(view.nodes) == 1)
+        self.health = Health.OK
+        self.reports: dict[str, tuple[Report, int]] = {}
+        """The latest health report of each other node, and the ID of the link that carried it."""
+        self.had_broken_node = False
+        """Whether the shard had a broken node when this one last sent its report."""
         self.progress = ProgressTracker()
-        self.resignation: Resignation | None = None
         self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
-        self.voter_change = Reconfiguration()
-        self.keeper_change = Reconfiguration()
-        self.takeover_ms = 0
-        """When this node was sent FAILOVER TAKEOVER, or 0 once a majority of the voters has answered."""
-        self.logged_obstacle = ""
-        self.logged_obstacle_ms = 0
         self.forgotten_sent_to: dict[str, set[str]] = {}
-        self.replacing = Replacing()
 
         self.minority_seen_ms = 0
         self.not_writable_until_ms = 0
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
-        self.silence = Silence()
         self.announced_ip = ""
         """The value of `cluster-announce-ip` that was applied last."""
         self.bus_ip = ""
@@ -239,6 +184,11 @@ class Context:
     def takes_part_in_voting(self) -> bool:
         """Whether this node tells others who votes without being asked (see reconfiguration.py)."""
         return self.settings.replicas_vote or self.settings.witness or not self.view.voters.is_primaries
+
+    @property
+    def is_follower(self) -> bool:
+        """Whether this node is in a durable shard, but lacks the directive (see durable/followers.py)."""
+        return self.terms is not None and not self.terms.has_directive
 
     @property
     def own_vote(self) -> set[str]:
@@ -329,6 +279,13 @@ class Context:
         self.announcement.introduced.append(node)
         self.announcement.has_new_members = True
         self.changed(announce=True)
+
+    def end_manual_failover(self) -> None:
+        """End any manual failover, and resume writes if it paused them. Every change of role does this."""
+        was_paused = self.manual.replica is not None
+        self.manual = ManualFailover()
+        if was_paused:
+            self.emit(ResumeWrites())
 
     # Sending
 

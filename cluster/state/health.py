@@ -6,7 +6,11 @@ from dataclasses import field
 from enum import IntEnum
 from typing import NamedTuple
 
+from shoal.cluster.state.markers import Members, parse_members, parse_number
 from shoal.support.lazy_dataclasses import dataclass
+
+MODULE_ID = int.from_bytes(b"ShoalSnt")
+"""Health reports travel as MODULE messages, which other servers and earlier releases ignore."""
 
 
 class Health(IntEnum):
@@ -35,19 +39,55 @@ class Health(IntEnum):
         return self in (Health.DISK_ERROR, Health.UNSAVED)
 
 
-@dataclass(slots=True)
-class Service:
-    """What decides about a handover and a rollout, beside the health. None of this is saved."""
+class MessageKind(IntEnum):
+    REPORT = 0
+    QUESTION = 1
+    """A client wants the primary in the payload replaced. The receiver sends its report."""
+    HAND_OVER = 2
+    """To the primary: let the replica in the payload take over."""
+    TAKE_OVER = 3
+    """To a replica in durable mode: replace the primary in the payload, which does not answer."""
 
-    why_not_serving: str = ""
-    is_unlinked: bool = False
-    """See `HealthChanged`."""
-    is_untried: bool = False
-    """Whether this node was a replica, and has not had one in sync since."""
-    announced_offset: int = 0
-    """The greatest offset that our primary has announced since our link to it last came up."""
-    is_new: bool = False
-    """Whether this node has yet to be ready in its cluster (see readiness.py)."""
+
+class Report(NamedTuple):
+    """What a node says about itself. Its role and its offset are in the packet's header."""
+
+    priority: int
+    is_announced: bool
+    has_link: bool
+    """Whether it is a replica that has synced with its primary and still gets its stream."""
+    may_lead: bool
+    """False if it lacks its shard's data, the shared state, or the directive of a durable shard."""
+    is_complete: bool
+    """Without durable mode: whether it has synced since its start, so that its offset is exact."""
+    link_down_ms: int
+    sentinel_port: int
+    health: Health
+    members: tuple[Members, ...]
+    """Those of its last marker. Empty without durable mode."""
+
+    def encode(self) -> bytes:
+        numbers = map(int, self[:-1])
+        return " ".join([*map(str, numbers), "/".join(map(str, self.members)) or "-"]).encode()
+
+    @classmethod
+    def decode(cls, payload: bytes) -> Report:
+        """Raises ValueError. Later versions may add fields."""
+        *numbers, members = payload.decode("ascii").split()[: len(cls._fields)]
+        priority, is_announced, has_link, may_lead, is_complete, down_ms, port, health = map(
+            parse_number, numbers
+        )
+        return cls(
+            priority,
+            bool(is_announced),
+            bool(has_link),
+            bool(may_lead),
+            bool(is_complete),
+            down_ms,
+            port,
+            Health(health),
+            () if members == "-" else tuple(map(parse_members, members.split("/"))),
+        )
 
 
 class ReplicaLink(NamedTuple):
@@ -65,7 +105,7 @@ class ReplicaLink(NamedTuple):
 
 @dataclass(slots=True)
 class Progress:
-    """What a primary remembers of one replica's progress (see failover/replica_progress.py)."""
+    """What a primary remembers of one replica's progress (see health/replica_progress.py)."""
 
     link: ReplicaLink | None = None
     """Its connection in the last tick."""
@@ -90,18 +130,3 @@ class ProgressTracker:
     """The IDs of those that no longer count as copies."""
     observed_ms: int = 0
     """The time of the last update."""
-
-
-@dataclass(slots=True)
-class Resignation:
-    """A primary's attempts to hand over, from the moment that it stopped serving."""
-
-    since_ms: int
-    offset: int
-    """The end of the writes that it has accepted."""
-    next_attempt_ms: int = 0
-    disk_tests: int = 0
-    """How often it has saved nodes.conf to prepare the next attempt."""
-    asked: set[str] = field(default_factory=set)
-    logged: str = ""
-    """The last reason for staying that is in the log."""

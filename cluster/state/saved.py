@@ -8,8 +8,8 @@ from shoal.cluster.state.client_addresses import (
     format_client_addresses,
     parse_client_addresses,
 )
+from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.replacements import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass

@@ -42,7 +42,7 @@ from shoal.cluster.effects import (
     FollowPrimary,
     Send,
 )
-from shoal.cluster.state import layout_status, sentinel_state, spec, term_state
+from shoal.cluster.state import health, layout_status, spec, term_state
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
@@ -61,7 +61,7 @@ def _concerns_a_handover(message: Message) -> bool:
     """A report, or a request that another node take over. A primary with a broken disk must send those."""
     if isinstance(message, ManualFailoverStart):
         return MessageFlag.FORCE_ACK in message.header.message_flags
-    return isinstance(message, Module) and message.module == sentinel_state.MODULE_ID
+    return isinstance(message, Module) and message.module == health.MODULE_ID
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,10 +26,10 @@ from shoal.cluster.slot_sets import (
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.record import Record, Watermark
-from shoal.cluster.state.replacements import FormerAddress
 from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.variables import Variables
 from shoal.cluster.state.voter_list import VoterStatus

@@ -15,13 +15,13 @@ from __future__ import annotations
 from contextlib import suppress
 from hashlib import sha256
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.membership import exchange
-from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_records import YIELDING, Stage
 from shoal.cluster.state.record import Record, Watermark, floor_at
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
+from shoal.cluster.voters.context import VotersContext
 
 MODULE_ID = int.from_bytes(b"ShoalLow")
 MAX_MOVES = 8
@@ -30,7 +30,7 @@ _MAY_CLAIM = (*YIELDING, Stage.ACCEPTED)
 """The stages of a handoff in which a node may still ask the record for the slots."""
 
 
-def advance(context: Context) -> None:
+def advance(context: VotersContext) -> None:
     """Report our watermark, or as the coordinator raise the floor. Runs in each sweep."""
     view = context.view
     if len(view.record.moves) <= MAX_MOVES or view.awaiting_failover:
@@ -57,7 +57,7 @@ def own_watermark(view: ClusterView) -> Watermark:
     return Watermark(min([view.current_epoch, *open_epochs]), membership)
 
 
-def _raise_floor(context: Context) -> None:
+def _raise_floor(context: VotersContext) -> None:
     """Add a floor below all watermarks, if every node has reported one and it replaces enough moves."""
     view = context.view
     lowest = own_watermark(view)

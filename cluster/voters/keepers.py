@@ -18,11 +18,10 @@ from collections.abc import Callable
 from functools import partial
 from hashlib import sha256
 
-from shoal.cluster import quorum
+from shoal.cluster import exchange, quorum
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, retry_ms
+from shoal.cluster.exchange import QUESTION, retry_ms
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
@@ -30,6 +29,7 @@ from shoal.cluster.state.record import MODULE_ID, Move, Record, parse_record
 from shoal.cluster.state.view import ClusterView, Link, Node
 from shoal.cluster.state.voter_list import Group, VoterList
 from shoal.cluster.voters import reconfiguration, selection
+from shoal.cluster.voters.context import VotersContext
 
 NOBODY: Group = frozenset()
 """The keepers of a record that is not in force."""
@@ -76,7 +76,7 @@ def _lacks_support(node: Node) -> bool:
 # Updates
 
 
-def agree(context: Context, update: Record) -> bool:
+def agree(context: VotersContext, update: Record) -> bool:
     """Add an update to the record, and send it to the keepers. Return whether a quorum has it by now.
 
     This is idempotent. The caller repeats it until it returns True.
@@ -124,7 +124,7 @@ def _has_saved(context: Context, update: Record, node: Node) -> bool:
     return record is not None and record.includes(update)
 
 
-def add(context: Context, update: Record, *, fsync: bool = True) -> None:
+def add(context: VotersContext, update: Record, *, fsync: bool = True) -> None:
     """Merge an update into our copy, and save it. Does nothing in a cluster without a layout."""
     view = context.view
     if view.spec is None:
@@ -160,7 +160,7 @@ def _has_confirmed_shard(node: Node) -> bool:
     return node.is_working and has_replied and bool(node.shard_id) and not node.has_made_up_shard
 
 
-def outdate_move(context: Context, slot: int) -> None:
+def outdate_move(context: VotersContext, slot: int) -> None:
     """Fence the slot's last atomic migration, because the slot has since moved here key by key.
 
     The recorded epoch rises by one. Using our own epoch would give the record an entry for each slot.
@@ -172,7 +172,7 @@ def outdate_move(context: Context, slot: int) -> None:
             add(context, Record(moves=(fence,)), fsync=False)
 
 
-def drop_member(context: Context, node_id: str) -> None:
+def drop_member(context: VotersContext, node_id: str) -> None:
     """Remove a forgotten node from the recorded members of all shards, so that none waits for it."""
     shards = context.view.record.shards.items()
     add(
@@ -183,7 +183,7 @@ def drop_member(context: Context, node_id: str) -> None:
 # Anti-entropy
 
 
-def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
+def receive(context: VotersContext, sender: Node, message: Module, link: Link) -> None:
     """Merge a peer's copy of the record, and reply with ours if asked.
 
     The peer may send only a digest. If that is the digest of our copy, it stands for that copy. Otherwise we
@@ -243,7 +243,7 @@ def listens(view: ClusterView, node: Node) -> bool:
 # Reconfiguration
 
 
-def follow_voters(context: Context) -> None:
+def follow_voters(context: VotersContext) -> None:
     """Reconfigure the keepers to match the voters, if that is this node's job.
 
     It is the job of the coordinator, of a node that has begun a change, and of one that was told to force it.
@@ -265,7 +265,7 @@ def follow_voters(context: Context) -> None:
     _reconfigure(context, _wanted(view))
 
 
-def _reconfigure(context: Context, wanted: Group) -> None:
+def _reconfigure(context: VotersContext, wanted: Group) -> None:
     """Take all steps towards the wanted keepers that are possible now, and replicate the last one."""
     view = context.view
     change = context.keeper_change
@@ -283,7 +283,7 @@ def _reconfigure(context: Context, wanted: Group) -> None:
         change.is_forced = False
 
 
-def awaits_successor(context: Context, successor: Node) -> bool:
+def awaits_successor(context: VotersContext, successor: Node) -> bool:
     """Whether this former primary should keep running, because the keepers have yet to follow its handover.
 
     The change may need its consent, for example if all primaries stop at once.
@@ -322,7 +322,7 @@ def _wanted(view: ClusterView) -> Group:
     return voters if is_ready else current
 
 
-def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
+def _is_confirmed(context: VotersContext, holding: VoterList | None) -> bool:
     """Whether a quorum of the keepers has saved the current ballot and, if one is given, this list.
 
     All nodes must confirm the first keepers, so that each asks them from then on.
@@ -338,7 +338,7 @@ def _is_confirmed(context: Context, holding: VoterList | None) -> bool:
     return quorum.can_reconfigure(view.record.keepers.groups, supporters, gone)
 
 
-def _not_awaited(context: Context) -> set[str]:
+def _not_awaited(context: VotersContext) -> set[str]:
     """Return the IDs of the nodes that a reconfiguration does not wait for.
 
     It never waits for nodes that lack support. It also skips timed-out and unknown nodes, if it is forced or

@@ -18,23 +18,23 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from math import inf
 
-from shoal.cluster import quorum
+from shoal.cluster import exchange, quorum
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import QUESTION, REPORT, retry_ms
-from shoal.cluster.state.context import Context, Election, Reconfiguration
+from shoal.cluster.exchange import QUESTION, REPORT, retry_ms
+from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
 from shoal.cluster.state.view import Link, Node
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group, VoterList, VoterStatus
 from shoal.cluster.voters import selection
+from shoal.cluster.voters.context import Reconfiguration, VotersContext
 
 BACKOFF_MS = 500
 """The least time that a node gives a rival's ballot, before it takes a greater one."""
 
 
-def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -> None:
+def receive(context: VotersContext, sender: Node, message: Module, arrived_on: Link) -> None:
     """Adopt a peer's newer ballot or list, and reply if asked, even without `cluster-replicas-vote`."""
     try:
         status = VoterStatus.decode(message.payload)
@@ -53,7 +53,7 @@ def receive(context: Context, sender: Node, message: Module, arrived_on: Link) -
     advance(context)
 
 
-def advance(context: Context) -> None:
+def advance(context: VotersContext) -> None:
     """Change the voters if we coordinate, and announce our list. Runs in each sweep and on each status."""
     _expire_takeover(context)
     if not context.takes_part_in_voting or context.view.awaiting_failover:
@@ -79,7 +79,7 @@ def has_older_list(context: Context, candidate: Node) -> bool:
     return status.voters.version < ours.version
 
 
-def reset(context: Context) -> None:
+def reset(context: VotersContext) -> None:
     """Forget the voters of the cluster that this node leaves with CLUSTER RESET."""
     view = context.view
     view.voters = FIRST_LIST
@@ -92,7 +92,7 @@ def reset(context: Context) -> None:
 # Changing the list
 
 
-def _expire_takeover(context: Context) -> None:
+def _expire_takeover(context: VotersContext) -> None:
     """End our right to override the quorum, once a majority has answered since FAILOVER TAKEOVER."""
 
     def has_answered(node: Node) -> bool:
@@ -102,14 +102,14 @@ def _expire_takeover(context: Context) -> None:
         context.takeover_ms = 0
 
 
-def _skip_needless_backoff(context: Context) -> None:
+def _skip_needless_backoff(context: VotersContext) -> None:
     """Do not wait for a proposer that has lost its slots. It is no rival, and more failovers may follow."""
     proposer = context.view.nodes.get(context.view.ballot.node)
     if proposer is not None and not proposer.owns_slots:
         context.voter_change.next_ballot_ms = 0
 
 
-def _take_step(context: Context, wanted: Group) -> bool:
+def _take_step(context: VotersContext, wanted: Group) -> bool:
     """Take one step towards the wanted voters. Return False if none is needed or possible now."""
 
     def is_confirmed(holding: VoterList | None) -> bool:
@@ -168,7 +168,7 @@ def _supporters(context: Context, holding: VoterList | None) -> set[str]:
     }
 
 
-def _has_quorum(context: Context, supporters: AbstractSet[str]) -> bool:
+def _has_quorum(context: VotersContext, supporters: AbstractSet[str]) -> bool:
     """Whether the supporters include a majority of each group, or all its voters that are not gone."""
     view = context.view
     if selection.overrides_quorum(context):
@@ -178,7 +178,7 @@ def _has_quorum(context: Context, supporters: AbstractSet[str]) -> bool:
     return quorum.can_reconfigure(view.voter_groups, supporters, gone)
 
 
-def _merge(context: Context, ballot: Ballot, voters: VoterList) -> None:
+def _merge(context: VotersContext, ballot: Ballot, voters: VoterList) -> None:
     """Save the ballot and the list, each if it is newer than ours."""
     if ballot > context.view.ballot:
         context.view.ballot = ballot

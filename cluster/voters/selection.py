@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections import Counter
 
+from shoal.cluster.health import reports
 from shoal.cluster.quorum import MIN_VOTERS, majority
-from shoal.cluster.sentinel import reports
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.state.voter_list import PRIMARIES, Group
+from shoal.cluster.voters.context import VotersContext
 
 TARGET_VOTERS = 5
 """The size of the smallest group that still has a majority after two failures."""
@@ -35,7 +36,7 @@ def is_coordinator(context: Context) -> bool:
     )
 
 
-def wanted_group(context: Context) -> Group:
+def wanted_group(context: VotersContext) -> Group:
     """Return the group that should vote: all nodes of a small cluster, and otherwise the primaries.
 
     A self-managing cluster also balances the votes over its zones, and then extends the group to five.
@@ -59,7 +60,7 @@ def wanted_group(context: Context) -> Group:
     return frozenset(node.id for node in nodes)
 
 
-def overrides_quorum(context: Context) -> bool:
+def overrides_quorum(context: VotersContext) -> bool:
     """Whether this node was sent FAILOVER TAKEOVER, and must change the voters without those that are lost.
 
     In Redis Cluster, takeovers end an outage once a majority of the primaries works. Extra voters must not

@@ -24,9 +24,10 @@ PACKAGE = "shoal.node."
 MOVED = {
     ("cluster", "cluster.bus"): "extensions link_secret messages wire",
     ("cluster", "cluster.durable"): "completeness followers terms",
-    ("cluster", "cluster.failover"): "cluster_state election empty_restart failure_detection fast_failover "
+    ("cluster", "cluster.failover"): "election empty_restart fast_failover "
     "manual_failover replica_migration voting",
-    ("cluster", "cluster.membership"): "gossip hostnames links probes",
+    ("cluster", "cluster.health"): "cluster_state",
+    ("cluster", "cluster.membership"): "failure_detection gossip hostnames links probes",
     ("cluster", "cluster.nodes_conf"): "config_checks config_file",
     ("cluster", "cluster.slot_owners"): "epochs handoffs open_slots ownership releases setslot",
     ("cluster", "cluster.state"): "changes context handoff_records history invariants markers names shards "

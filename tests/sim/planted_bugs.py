@@ -8,19 +8,11 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster import admin
 from shoal.cluster.durable import completeness, terms
-from shoal.cluster.failover import (
-    cluster_state,
-    data_age,
-    election,
-    empty_restart,
-    failure_detection,
-    manual_failover,
-    resignation,
-    shard_data,
-    voting,
-)
+from shoal.cluster.failover import election, empty_restart, manual_failover, resignation, shard_data, voting
+from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.machine import ClusterMachine
-from shoal.cluster.membership import vacancies
+from shoal.cluster.membership import failure_detection
+from shoal.cluster.replacement import vacancies
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
 from shoal.cluster.slot_sets import slots_of

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 from shoal.cluster.effects import Effect, PersistConfig, ResetDataset, Send
 from shoal.cluster.events import Event, Reset
-from shoal.cluster.failover import cluster_state
+from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pong_times
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.voters import compaction

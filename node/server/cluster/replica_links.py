@@ -1,4 +1,4 @@
-"""Describes a primary's replication links, for `shoal.cluster.failover.replica_progress`."""
+"""Describes a primary's replication links, for `shoal.cluster.health.replica_progress`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds out whether a primary would let this node replicate (see `shoal.cluster.membership.newcomer`)."""
+"""Finds out whether a primary would let this node replicate (see `shoal.cluster.replacement.newcomer`)."""
 
 from __future__ import annotations
 

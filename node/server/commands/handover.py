@@ -14,11 +14,9 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.node.server.server import Server
-from shoal.node.server.writes.replica import Replica
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
-    from shoal.cluster.machine import ClusterMachine
     from shoal.cluster.state.view import Node
 
 
@@ -55,7 +53,8 @@ def begin_handover(server: Server) -> Handover | None:
         # All replicas get the request, and those that do not know it would report a damaged stream.
         log(Level.WARNING, "No failover before the shutdown: a replica does not support it.")
         return None
-    successor = _choose_successor(server.cluster.machine, replicas)
+    offsets = {replica.node_id: replica.acked_offset for replica in replicas if replica.is_online}
+    successor = server.cluster.machine.successor_for_shutdown(offsets)
     if successor is None:
         log(Level.WARNING, "No failover before the shutdown: no replica can take over.")
         return None
@@ -63,14 +62,3 @@ def begin_handover(server: Server) -> Handover | None:
         log(Level.NOTICE, f"Asking replica {successor.id} to take over before the shutdown.")
         server.propagation.send_to_replicas([(b"CLUSTER", b"FAILOVER", b"REPLICAID", successor.id.encode())])
     return Handover(successor, server.keyspace.steady_ms + server.config.cluster_manual_failover_timeout)
-
-
-def _choose_successor(machine: ClusterMachine, replicas: list[Replica]) -> Node | None:
-    offsets = {replica.node_id: replica.acked_offset for replica in replicas if replica.is_online}
-    eligible = [
-        node
-        for node in machine.view.myself.replicas
-        if node.id in offsets and node.connected and not (node.is_failing or node.nofailover)
-        if not machine.is_broken(node)
-    ]
-    return min(eligible, key=lambda node: (machine.priority_of(node), -offsets[node.id]), default=None)

@@ -2,9 +2,9 @@
 
 import pytest
 
-from shoal.cluster.membership.newcomer import Invitation, Standing
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.state.replacements import FormerAddress
+from shoal.cluster.replacement.invitations import Invitation, Standing
+from shoal.cluster.state.former_addresses import FormerAddress
 
 ME, LOST = "a" * 40, "b" * 40
 NODES = (

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from shoal.cluster.sentinel import reports, requested_failover
+from shoal.cluster import packets
+from shoal.cluster.health import reports
 from shoal.cluster.slots import SLOT_COUNT
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
@@ -47,7 +48,7 @@ def configure(shard: Cluster, node: Node, directive: str, value: str | int) -> N
 
 @pytest.fixture
 def earlier_releases(monkeypatch) -> set[str]:
-    """The ids of nodes that neither send nor read the messages of `cluster/sentinel/`."""
+    """The ids of nodes that neither send nor read health reports and requests for a failover."""
     ids: set[str] = set()
 
     def unless_earlier(real):
@@ -55,7 +56,7 @@ def earlier_releases(monkeypatch) -> set[str]:
 
     monkeypatch.setattr(reports, "announce", unless_earlier(reports.announce))
     monkeypatch.setattr(reports, "send", unless_earlier(reports.send))
-    monkeypatch.setattr(requested_failover, "receive", unless_earlier(requested_failover.receive))
+    monkeypatch.setattr(packets, "_on_health_message", unless_earlier(packets._on_health_message))
     return ids
 
 

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 import hiredis
 
 from shoal.cluster.effects import Level
+from shoal.cluster.quorum import is_joint_majority
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.node.resp.replies import Reply
@@ -186,7 +187,7 @@ class Peers:
     def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
         ids = {node.id for node, peer in self._peers.items() if counts(peer)}
         ids |= {self._view.myself.id} if counts_myself else set()
-        return all(2 * len(group & ids) > len(group) for group in self._groups())
+        return is_joint_majority(self._groups(), ids)
 
     # --- exchanges ---------------------------------------------------------------------------------
 

@@ -14,7 +14,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.sentinel_state import Report
+    from shoal.cluster.state.health import Report
     from shoal.cluster.state.view import ClusterView, Node
 
 Fields = dict[str, str | int]

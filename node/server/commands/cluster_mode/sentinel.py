@@ -6,7 +6,7 @@ The queries are not administrative, unlike in Redis. One ACL user can then find 
 from __future__ import annotations
 
 from shoal.cluster.events import ReplacePrimary
-from shoal.cluster.sentinel.quorums import NO_MAJORITY
+from shoal.cluster.failover.successors import NO_MAJORITY
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status

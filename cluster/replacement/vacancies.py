@@ -17,10 +17,11 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import gossip, links
-from shoal.cluster.membership.newcomer import INVITATION, MODULE_ID, Invitation, Standing
+from shoal.cluster.replacement.context import ReplacementContext, Vacancy
+from shoal.cluster.replacement.invitations import INVITATION, MODULE_ID, Invitation, Standing
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.replacements import FormerAddress, Vacancy
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.view import Link, Node
 
@@ -29,18 +30,18 @@ MAX_REASON_BYTES = 400
 NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
 
 
-def advance(context: Context) -> None:
+def advance(context: ReplacementContext) -> None:
     """Runs in each sweep."""
     view = context.view
-    for node_id, vacancy in list(context.replacing.vacancies.items()):
+    for node_id, vacancy in list(context.vacancies.items()):
         node = view.nodes.get(node_id)
         if node is None or not node.is_failing:
-            links.hang_up(context, context.replacing.vacancies.pop(node_id).link)
+            links.hang_up(context, context.vacancies.pop(node_id).link)
         elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
             links.hang_up(context, vacancy.link)
     for node in view.others():
         if node.former_address is not None and _is_our_vacancy(context, node):
-            vacancy = context.replacing.vacancies.setdefault(node.id, Vacancy())
+            vacancy = context.vacancies.setdefault(node.id, Vacancy())
             _invite(context, node, node.former_address, vacancy)
 
 
@@ -104,8 +105,8 @@ def _place_of(node: Node) -> tuple[str, int]:
     return node.hostname or address.ip, address.bus_port
 
 
-def receive_answer(context: Context, message: Module, sender_id: str, link: Link) -> None:
-    for node_id, vacancy in context.replacing.vacancies.items():
+def receive_answer(context: ReplacementContext, message: Module, sender_id: str, link: Link) -> None:
+    for node_id, vacancy in context.vacancies.items():
         if vacancy.link == link.id and (lost := context.view.nodes.get(node_id)) is not None:
             vacancy.heard_ms, vacancy.occupant = context.now_ms, sender_id
             if sender_id not in context.view.nodes:

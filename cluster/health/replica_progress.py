@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicasObserved
-from shoal.cluster.sentinel import reports
+from shoal.cluster.health import reports
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Progress, ReplicaLink
 from shoal.cluster.state.history import Kind, Note

@@ -17,90 +17,26 @@ until every other one has been told, however long that one is down.
 
 from __future__ import annotations
 
-from enum import StrEnum
-from typing import NamedTuple
-
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level, TryLogin
 from shoal.cluster.events import LoginTried
 from shoal.cluster.membership import gossip, links
+from shoal.cluster.replacement.context import Newcomer, ReplacementContext
+from shoal.cluster.replacement.invitations import ANSWER, MODULE_ID, Invitation, Standing
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.markers import format_ids, parse_ids, parse_number
-from shoal.cluster.state.replacements import Newcomer
 from shoal.cluster.state.view import Link, Node
 
-MODULE_ID = int.from_bytes(b"ShoalInv")
-"""Invitations and their answers travel as MODULE messages, which other servers ignore."""
-INVITATION, ANSWER = 0, 1
-"""The kinds of that message. An answer is the reason for a refusal, or empty."""
 LOGIN_EVERY_MS = 1000
-
-
-class Standing(StrEnum):
-    """What the node at a lost node's address is to the primary."""
-
-    STRANGER = "stranger"
-    JOINED = "joined"
-    """It was a stranger when it took the address, and is a member now."""
-    MOVED = "moved"
-    """It was a member before."""
-    REMOVED = "removed"
-    """An operator has sent CLUSTER FORGET for it."""
-
-
-class Invitation(NamedTuple):
-    """Offers the place of the `lost` nodes to `occupant`, and says what that takes."""
-
-    occupant: str
-    standing: Standing
-    lost: frozenset[str]
-    """There are several if a replacement was lost too before it had the data."""
-    hostname: str
-    shard: str
-    """The sender's shard id."""
-    has_data: bool
-    """Whether the place is a replica's, as opposed to a witness's."""
-    sentinel_name: str
-    databases: int
-    durable_replicas: int
-    replicas_vote: bool
-    tls_replication: bool
-
-    def encode(self) -> bytes:
-        place = self.occupant, self.standing, format_ids(self.lost), self.hostname, self.shard
-        numbers = self.databases, self.durable_replicas
-        flags = self.has_data, self.replicas_vote, self.tls_replication
-        return " ".join(map(str, (*place, self.sentinel_name, *numbers, *map(int, flags)))).encode()
-
-    @classmethod
-    def decode(cls, payload: bytes) -> Invitation:
-        """Raises ValueError. Later versions may add fields."""
-        if not (text := payload.decode("ascii")).isprintable():
-            raise ValueError("an invitation has control characters")
-        occupant, standing, lost, hostname, shard, name, *rest = text.split(" ")
-        databases, durable_replicas, has_data, replicas_vote, tls_replication = map(parse_number, rest[:5])
-        (shard,) = parse_ids(shard)
-        return cls(
-            occupant,
-            Standing(standing),
-            parse_ids(lost),
-            hostname,
-            shard,
-            bool(has_data),
-            name,
-            databases,
-            durable_replicas,
-            bool(replicas_vote),
-            bool(tls_replication),
-        )
 
 
 # Answering an invitation
 
 
-def receive_invitation(context: Context, message: Module, header: Header, link: Link, peer_ip: str) -> None:
+def receive_invitation(
+    context: ReplacementContext, message: Module, header: Header, link: Link, peer_ip: str
+) -> None:
     """Every answer has our id, so an invitation for another node is followed by one for us."""
     try:
         invitation = Invitation.decode(message.payload)
@@ -113,9 +49,9 @@ def receive_invitation(context: Context, message: Module, header: Header, link: 
             reason = _apply(context, invitation, header, header.ip or peer_ip)
         elif not reason and (me.is_witness or me.shard_id == invitation.shard):
             _record(context, invitation)  # an operator may have been quicker, and has chosen the role
-        if reason and reason != context.replacing.newcomer.obstacle:
+        if reason and reason != context.newcomer.obstacle:
             context.log(Level.WARNING, f"This node cannot replace {_names(invitation.lost)}: {reason}.")
-        context.replacing.newcomer.obstacle = reason
+        context.newcomer.obstacle = reason
     context.send(link, Module(context.header(), MODULE_ID, ANSWER, reason.encode("ascii", "replace")))
 
 
@@ -163,9 +99,9 @@ def _why_unfit(context: Context, invitation: Invitation) -> str:
     return ""
 
 
-def _apply(context: Context, invitation: Invitation, header: Header, ip: str) -> str:
+def _apply(context: ReplacementContext, invitation: Invitation, header: Header, ip: str) -> str:
     """Log in, or join if that has worked. Returns what was wrong with the last login."""
-    state = context.replacing.newcomer
+    state = context.newcomer
     primary = Node(header.sender, context.now_ms, ip, shard_id=invitation.shard, is_primary=True)
     links.learn_ports(context, primary, header.port, header.bus_port, header.secondary_port)
     if state.accepted_by == primary.id:
@@ -177,13 +113,13 @@ def _apply(context: Context, invitation: Invitation, header: Header, ip: str) ->
     return state.login_problem
 
 
-def on_login_tried(context: Context, event: LoginTried) -> None:
-    state = context.replacing.newcomer
+def on_login_tried(context: ReplacementContext, event: LoginTried) -> None:
+    state = context.newcomer
     state.accepted_by = "" if event.problem else event.node
     state.login_problem = event.problem and f"it cannot log in to the primary: {event.problem}"
 
 
-def _join(context: Context, invitation: Invitation, primary: Node) -> None:
+def _join(context: ReplacementContext, invitation: Invitation, primary: Node) -> None:
     """One save has the record and the role, so the members never know us as a primary."""
     _record(context, invitation)
     if len(context.view.nodes) == 1:
@@ -194,13 +130,13 @@ def _join(context: Context, invitation: Invitation, primary: Node) -> None:
             ownership.become_replica(context, primary)
 
 
-def _record(context: Context, invitation: Invitation) -> None:
+def _record(context: ReplacementContext, invitation: Invitation) -> None:
     view = context.view
     if new := {
         node_id for node_id in invitation.lost - view.replaces if not gossip.is_forgotten(context, node_id)
     }:
         view.replaces |= new
-        context.replacing.newcomer.told.clear()
+        context.newcomer.told.clear()
         context.persist(fsync=True)
         context.log(Level.NOTICE, f"This node takes the place of {_names(view.replaces)}, which is lost.")
         context.record_own(Kind.MEMBER, f"takes the place of {_names(view.replaces)}")
@@ -210,16 +146,16 @@ def _names(ids: frozenset[str]) -> str:
     return ", ".join(sorted(ids))
 
 
-def reset(context: Context) -> None:
+def reset(context: ReplacementContext) -> None:
     """CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk."""
     context.view.replaces, context.view.was_reset = frozenset(), context.settings.replaces_lost_nodes
-    context.replacing.newcomer = Newcomer()
+    context.newcomer = Newcomer()
 
 
 # Forgetting the lost nodes
 
 
-def advance(context: Context) -> None:
+def advance(context: ReplacementContext) -> None:
     """Runs in each sweep."""
     view = context.view
     if view.was_reset and any(not node.handshake for node in view.others()):
@@ -255,9 +191,9 @@ def _is_ready(context: Context) -> bool:
     return bool(owners) and (not context.takes_part_in_voting or any(knows_our_status))
 
 
-def _tell_others(context: Context) -> None:
+def _tell_others(context: ReplacementContext) -> None:
     """A node ignores our gossip until it knows us, so each is told again once it has shown that."""
-    view, told = context.view, context.replacing.newcomer.told
+    view, told = context.view, context.newcomer.told
     for node_id in sorted(view.replaces):
         if not gossip.is_forgotten(context, node_id):
             context.changed(announce=True)

@@ -9,14 +9,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.durable import followers
-from shoal.cluster.membership import exchange
-from shoal.cluster.membership.exchange import REPEAT_MS
+from shoal.cluster.exchange import REPEAT_MS
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import Health
-from shoal.cluster.state.sentinel_state import MODULE_ID, MessageKind, Report
+from shoal.cluster.state.health import MODULE_ID, Health, MessageKind, Report
 from shoal.cluster.state.view import Link, Node
 
 
@@ -24,7 +22,7 @@ def of(context: Context, node: Node) -> Report | None:
     """A report ends when its sender connects again, because it may have restarted as another server."""
     if node.is_myself:
         return _own(context)
-    report, link = context.sentinel.reports.get(node.id, (None, 0))
+    report, link = context.reports.get(node.id, (None, 0))
     return report if link == node.inbound_link else None
 
 
@@ -35,23 +33,6 @@ def health_of(context: Context, node: Node) -> Health:
     return Health.OK if report is None else report.health
 
 
-def priorities(context: Context, nodes: list[Node]) -> dict[Node, tuple[bool, int]]:
-    """The order of nodes with the same data. If one has not reported, all are equal, as they are to it."""
-    known = {node: _preference(report) for node in nodes if (report := of(context, node)) is not None}
-    return known if len(known) == len(nodes) else dict.fromkeys(nodes, (False, 0))
-
-
-def best_replica(known: dict[Node, Report], *, is_forced: bool) -> Node:
-    """A linked replica catches up in a manual failover. In a forced one, the data comes first."""
-    if is_forced:
-        return min(known, key=lambda node: (-node.replication_offset, _preference(known[node]), node.id))
-    return min(known, key=lambda node: (_preference(known[node]), -node.replication_offset, node.id))
-
-
-def _preference(report: Report) -> tuple[bool, int]:
-    return report.health.is_broken, report.priority
-
-
 def _own(context: Context) -> Report:
     me, settings, terms = context.myself, context.settings, context.terms
     has_link = me.is_replica and context.primary_link_up
@@ -60,7 +41,7 @@ def _own(context: Context) -> Report:
         settings.replica_priority if settings.single_shard else DEFAULT_PRIORITY,
         settings.replica_announced,
         has_link,
-        may_lead=context.has_shard_data and not (followers.is_follower(context) or settings.awaits_records),
+        may_lead=context.has_shard_data and not (context.is_follower or settings.awaits_records),
         is_complete=terms.is_complete if terms is not None else context.primary_last_seen_ms is not None,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,
@@ -74,12 +55,12 @@ def announce(context: Context) -> None:
 
     With a layout, all nodes get it: the choice of voters and the planner of Shoal 0.4 depend on that.
     """
-    state, view = context.sentinel, context.view
+    view = context.view
     has_broken_node = _has_broken_node(context)
-    if not (context.settings.single_shard or has_broken_node or state.had_broken_node):
+    if not (context.settings.single_shard or has_broken_node or context.had_broken_node):
         return
-    state.had_broken_node, report = has_broken_node, _own(context)
-    state.reports = {node: heard for node, heard in state.reports.items() if node in view.nodes}
+    context.had_broken_node, report = has_broken_node, _own(context)
+    context.reports = {node: heard for node, heard in context.reports.items() if node in view.nodes}
     for node in view.others():
         if view.size <= 1 or view.spec or node.is_in_shard_of(view.myself):
             news = report._replace(link_down_ms=0), node.inbound_link
@@ -87,7 +68,7 @@ def announce(context: Context) -> None:
 
 
 def _has_broken_node(context: Context) -> bool:
-    if not context.sentinel.reports:
+    if not context.reports:
         return context.health.is_broken
     primary = context.myself.shard_primary
     return any(health_of(context, node).is_broken for node in (primary, *primary.replicas))
@@ -100,4 +81,8 @@ def send(context: Context, node: Node) -> None:
 def receive(context: Context, sender: Node, payload: bytes, link: Link) -> None:
     if link.id == sender.inbound_link:
         with suppress(ValueError):
-            context.sentinel.reports[sender.id] = Report.decode(payload), link.id
+            context.reports[sender.id] = Report.decode(payload), link.id
+
+
+def message_about(context: Context, kind: MessageKind, node: Node) -> Module:
+    return Module(context.header(), MODULE_ID, kind, node.id.encode())

@@ -1,0 +1,65 @@
+"""The in-memory state of failovers.
+
+`Election` and `ManualFailover` are in state/context.py, because any change of role cancels them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from random import Random
+
+from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.state.view import ClusterView
+from shoal.support.lazy_dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Silence:
+    """The wait of a primary that has restarted empty (see empty_restart.py)."""
+
+    since_ms: int = 0
+    """When the silence began or, afterward, when it ended."""
+    resigned_on: frozenset[int] = frozenset()
+    """The open links on which we have sent FAIL about ourselves."""
+    newer: dict[str, tuple[int, int]] = field(default_factory=dict)
+    """If our files are only old: the stamps of the replicas that are ahead of them."""
+    has_warned: bool = False
+
+
+@dataclass(slots=True)
+class Resignation:
+    """A primary's attempts to hand over, from the moment that it stopped serving."""
+
+    since_ms: int
+    offset: int
+    """The end of the writes that it has accepted."""
+    next_attempt_ms: int = 0
+    disk_tests: int = 0
+    """How often it has saved nodes.conf to prepare the next attempt."""
+    asked: set[str] = field(default_factory=set)
+    logged: str = ""
+    """The last reason for staying that is in the log."""
+
+
+class FailoverContext(SlotContext):
+    """The context, extended with this package's state."""
+
+    def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
+        super().__init__(view, settings, rng, dataset)
+        self.silence = Silence()
+        self.resignation: Resignation | None = None
+        self.why_not_serving = ""
+        self.is_unlinked = False
+        """This and `why_not_serving` are from the last `HealthChanged`."""
+        self.awaits_first_replica = False
+        """Whether this node was a replica, and has not had an in-sync replica of its own since."""
+        self.announced_offset = 0
+        """The greatest offset that our primary has announced since our link to it last came up."""
+        self.primary_link_lost_offset = 0
+        """Our offset when that link last broke."""
+        self.may_take_over_early = True
+        """Whether the server is ready for a fast failover, as of the last `ReplicationProgress`."""
+        self.logged_obstacle = ""
+        """Why this replica could not fail over, as it last logged at `logged_obstacle_ms`."""
+        self.logged_obstacle_ms = 0

@@ -1,0 +1,99 @@
+"""The choice of a primary's successor, and whether enough nodes are up to elect one.
+
+Elections, resignations, SENTINEL FAILOVER and SHUTDOWN FAILOVER all rank replicas with `_sort_key`.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.health import reports
+from shoal.cluster.settings import DEFAULT_PRIORITY
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import Report
+from shoal.cluster.state.view import Node
+
+NO_MAJORITY = "Not enough available Sentinels to reach the majority and authorize a failover"
+NO_TAKEOVER_QUORUM = "Not enough nodes with data to reach the takeover quorum of durable mode"
+
+
+# Ranking
+
+
+def _sort_key(offset: int, report: Report | None, *, is_forced: bool) -> tuple[int, int, int]:
+    """Return a replica's sort key. The smallest is the best successor.
+
+    In a forced failover, the writes that the successor lacks are lost, so the offset comes first. Otherwise
+    the successor catches up, so its health and its `replica-priority` come first.
+    """
+    is_broken = report is not None and report.health.is_broken
+    priority = DEFAULT_PRIORITY if report is None else report.priority
+    if is_forced:
+        return -offset, is_broken, priority
+    return is_broken, priority, -offset
+
+
+def best_replica(candidates: dict[Node, Report], *, is_forced: bool) -> Node:
+    """Return the best of these replicas. The smaller ID breaks a tie."""
+    return min(
+        candidates,
+        key=lambda node: (_sort_key(node.replication_offset, candidates[node], is_forced=is_forced), node.id),
+    )
+
+
+def best_for_shutdown(context: Context, offsets: dict[str, int]) -> Node | None:
+    """Return our best healthy replica among those whose acknowledged offset is in `offsets`."""
+    keys = {
+        node: _sort_key(offsets[node.id], reports.of(context, node), is_forced=False)
+        for node in context.myself.replicas
+        if node.id in offsets and node.is_working and not node.nofailover
+        if not reports.health_of(context, node).is_broken
+    }
+    return min(keys, key=keys.__getitem__, default=None)
+
+
+def own_rank(context: Context, siblings: list[Node]) -> int:
+    """Count the siblings that go before this replica in an election.
+
+    A sibling that sends no report reads none either. All then ignore the reports, to agree on the order.
+    """
+    have_all_reported = all(reports.of(context, node) is not None for node in siblings)
+
+    def key(node: Node) -> tuple[tuple[int, int, int], str]:
+        offset = context.reported_offset if node.is_myself else node.replication_offset
+        report = reports.of(context, node) if have_all_reported else None
+        return _sort_key(offset, report, is_forced=True), node.id
+
+    own_key = key(context.myself)
+    return sum(key(node) < own_key for node in siblings)
+
+
+# Quorums
+
+
+def reachable_nodes(context: Context) -> list[Node]:
+    return [node for node in context.view.nodes.values() if not (node.is_failing or node.handshake)]
+
+
+def why_no_quorum(context: Context, nodes: list[Node]) -> str:
+    """Why these nodes cannot complete a failover, or an empty string."""
+    if not context.view.is_majority_where(nodes.__contains__):
+        return NO_MAJORITY
+    return "" if _is_takeover_quorum(context, nodes) else NO_TAKEOVER_QUORUM
+
+
+def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
+    """The members come from the reports, because a witness has no marker. See terms.py for the rule."""
+    known = [report for node in nodes if (report := reports.of(context, node)) is not None]
+    present = {node.id for node in nodes}
+    complete = {node.id for node in nodes if _is_complete(context, node)}
+    return all(
+        members.is_takeover_quorum(complete) or members.ids <= present
+        for report in known
+        for members in report.members
+    )
+
+
+def _is_complete(context: Context, node: Node) -> bool:
+    if (report := reports.of(context, node)) is not None:
+        return report.is_complete
+    status = context.terms.statuses.get(node.id) if context.terms is not None else None
+    return status is None or status.is_complete

@@ -1,0 +1,49 @@
+"""The in-memory state of SENTINEL FAILOVER."""
+
+from __future__ import annotations
+
+from dataclasses import field
+from random import Random
+
+from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.state.view import ClusterView, Node
+from shoal.support.lazy_dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Wish:
+    """A client has sent SENTINEL FAILOVER to some node, to have `primary` replaced."""
+
+    primary: str
+    until_ms: int
+    is_fulfilled: bool = False
+    was_asked_here: bool = False
+    next_choice_ms: int = 0
+    """On the primary: until then, the replica that it has asked may still begin."""
+
+
+@dataclass(slots=True)
+class FailoverRequest:
+    """A SENTINEL FAILOVER that this node has yet to answer."""
+
+    primary: Node
+    until_ms: int
+    answered: set[str] = field(default_factory=set)
+    has_chosen: bool = False
+
+
+@dataclass(slots=True)
+class SentinelState:
+    """The failover that a client has requested from any node, and the request that this node has received."""
+
+    wish: Wish | None = None
+    request: FailoverRequest | None = None
+
+
+class SentinelContext(FailoverContext):
+    """The context, extended with this package's state."""
+
+    def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
+        super().__init__(view, settings, rng, dataset)
+        self.sentinel = SentinelState()
