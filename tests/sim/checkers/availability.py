@@ -47,7 +47,8 @@ class Copies(Checker):
         self.in_sync_ms: dict[Node, float] = {}
         """For a replica, a time at which its primary had nothing that it lacks now."""
         self.failed_ms: dict[Node, int] = {}
-        self._complete: set[Node] = set()
+        self._complete: dict[Node, str] = {}
+        """The shard for which each node is complete. A spare is so only for its own, empty one."""
         self._copied_ms: dict[Node, int] = {}
         self._shard_ids: dict[Node, str] = {}
         self._held: dict[Node, set[Append]] = {}
@@ -67,16 +68,18 @@ class Copies(Checker):
         """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
         if self._shard_ids.get(step.node) != step.node.view.myself.shard_id:
             self.in_sync_ms.pop(step.node, None)
+        if self._complete.get(step.node) != step.node.view.myself.shard_id:
+            self._complete.pop(step.node, None)
 
     def converged(self) -> None:
         self.review()
-        self._complete = set(self.world.operator.members)
+        self._complete = {node: node.view.myself.shard_id for node in self.world.operator.members}
 
     def promoted(self, node: Node) -> None:
         self.in_sync_ms.pop(node, None)
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
-        self._complete.discard(node)
+        self._complete.pop(node, None)
         self._copied_ms[node] = self.world.scheduler.now
         self.in_sync_ms.pop(node, None)
 
@@ -90,12 +93,12 @@ class Copies(Checker):
         # After a full sync, only the next tick notes that the new AOF is whole.
         had_tick = self.world.scheduler.now > self._copied_ms.get(node, 0) + self.world.options.tick_ms
         if self.is_complete(node) and has_files and could_save and had_tick:
-            self._complete.add(node)
+            self._complete[node] = node.view.myself.shard_id
         else:
-            self._complete.discard(node)
+            self._complete.pop(node, None)
 
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
-        self._complete.discard(node)
+        self._complete.pop(node, None)
 
     def started(self, node: Node) -> None:
         held, loaded = self._held.pop(node, set()), appends_of(node)
