@@ -49,6 +49,8 @@ class Faults:
         self._world.note("the faults end")
         self._world.has_faults = False
         self._countdowns.clear()
+        for node in self.troubled_disks:
+            node.storage.free_bytes = None  # before the restarts, which must succeed now
         while self._repairs:
             self._repairs.pop()()
         self._world.clients.stop()
@@ -87,8 +89,7 @@ class Faults:
             self._repair_later(lambda: node in self.kept_down or node.is_alive or self.restart(node))
 
     def restart(self, node: Node) -> None:
-        """A node cannot start on a full disk, so its operator makes room first."""
-        node.storage.free_bytes = None
+        """Start a dead node. If its disk is still full, it may exit again."""
         self._countdowns = {key: left for key, left in self._countdowns.items() if key[0] is not node}
         if self._world.options.layout and self._rng.random() < MOVE_SHARE:
             self._world.move(node)

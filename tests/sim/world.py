@@ -413,8 +413,9 @@ class World(Cluster):
             check(node)
 
     def _ended(self, node: Node, ending: Ending) -> None:
-        for checker in self._checkers:
-            checker.ended(node, ending)
+        if node.server.cluster is not None:  # otherwise it has failed to start, and no checker has seen it
+            for checker in self._checkers:
+                checker.ended(node, ending)
         self.faults.restart_later(node)
         self.faults.deliver_late_packets(node)
 

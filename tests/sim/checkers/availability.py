@@ -11,7 +11,7 @@ the members and the term. A shard can serve safely if a majority of the voters w
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
-  With a layout, spares stand in for dead members, and a majority of the keepers must work.
+  With a layout, spares stand in for the other members, and a majority of the keepers must work.
 
 With `cluster-require-full-coverage`, that must hold for all shards.
 """
@@ -255,12 +255,9 @@ class Availability:
             max(node.view.promised_term for node in nodes),
             self._world.options.durable_replicas + 1,
         )
-        takes_spares = self._world.options.layout and all(
-            self._works(node) for node in nodes if node.is_alive
-        )
         still_leads = self._works(owner) and owner.cluster.machine.terms.leading == term
         return bool(sets) and all(
-            len(each.ids & working) >= (1 if takes_spares else copies)
+            len(each.ids & working) >= (1 if self._world.options.layout else copies)
             and (
                 still_leads
                 or (each.ids <= working and self._had_time_to_retire(nodes))

@@ -1,11 +1,14 @@
 """Whenever a slot is not served, `shoal why` for that slot reports a problem.
 
-The gates say what is served. The readings come from the nodes' memory, so that looking changes no run.
+A slot is not served if a gate refuses writes, or if a write has long been waiting for its confirmation. The
+readings come from the nodes' memory, so that looking changes no run. The liveness phase uses real clients and
+the real tools instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from shoal.cli.diagnosis.rules import diagnose
 from shoal.cli.diagnosis.subjects import find_subject
@@ -24,10 +27,15 @@ from shoal.node.server.conditions import reporting
 from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, SLOT
 from tests.sim.checkers import Checker, Violation
 from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.process import Process
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
 
 ROUTINE = {SLOT, MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, "eviction", "keys in flight", "handoff"}
 SHORT_WAITS = {"outage of writes", "outage"}
 """If one lasts, another gate closes. All other gates count, also those that are added later."""
+STALL_MS = 2000
 
 
 def served_slots(node: Node) -> int:
@@ -71,7 +79,12 @@ def survey_of(nodes: Sequence[Node]) -> Survey:
 class OutagesAreExplained(Checker):
     """Looks once per node timeout from the first fault on. Like the tool, it must see an outage twice."""
 
-    _has_begun, _unserved = False, 0
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._has_begun = False
+        self._unserved = 0
+        self._awaited: dict[Process, tuple[int, int]] = {}
+        """For a durable primary, the marker that held replies wait for, and when we first saw that."""
 
     def review(self) -> None:
         if not self._has_begun:
@@ -83,11 +96,26 @@ class OutagesAreExplained(Checker):
         world.scheduler.after(world.options.node_timeout_ms, self._look)
         nodes = [node for node in world.nodes if node.is_responsive and node.server.cluster is not None]
         for node in nodes:
-            unserved &= ~served_slots(node)
+            if not self._is_stalled(node):
+                unserved &= ~served_slots(node)
         lasting, self._unserved = unserved & self._unserved, unserved
         if lasting and nodes:
             world.counts["outages explained"] += 1
             check_explained(nodes, lasting)
+
+    def _is_stalled(self, node: Node) -> bool:
+        """Whether the node has confirmed nothing for long, although replies wait."""
+        durable = node.server.durable
+        if durable is None or not durable.held.clients:
+            self._awaited.pop(node.process, None)
+            return False
+        now_ms = self.world.scheduler.now
+        sequence = node.server.replication.stream.confirmed_sequence + 1
+        awaited, since_ms = self._awaited.get(node.process, (sequence, now_ms))
+        if awaited != sequence:
+            since_ms = now_ms
+        self._awaited[node.process] = sequence, since_ms
+        return now_ms - since_ms >= STALL_MS
 
 
 def check_named(nodes: Sequence[Node], faulty: Node, fault: str) -> None:

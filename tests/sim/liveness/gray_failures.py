@@ -49,7 +49,7 @@ class GrayFailure:
         self._probes: list[Probe] = []
         self._fault = ""
         self._link: set[Node] = set()
-        """The ends of a link that carries no replication."""
+        """The ends of a broken link. A replica behind it does not work, even if it seems connected."""
         self._is_survivable = False
         """Whether the cluster must serve even without a spare."""
 

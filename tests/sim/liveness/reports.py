@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from shoal.cli.errors import ConnectionLostError
 from tests.sim.checkers import Violation
 from tests.sim.liveness.probes import TIMEOUT_MS, Probe, unserved
 from tests.sim.nodes.node import Node
@@ -25,7 +26,10 @@ def require_reported(world: World, entry: Node, probes: list[Probe]) -> str:
     began_ms = world.scheduler.now
     world.counts["outages shown to the tools"] += 1
     for command in ("check", "why cluster"):
-        status, document = run_tool(world, command, first=entry)
+        try:
+            status, document = run_tool(world, command, first=entry)
+        except* ConnectionLostError:  # a node in a crash loop has died under the tool
+            status, document = 1, {}
         world.note(f"shoal {command} at {entry} exits with {status}: {document.get('findings', '')}")
         if status == 0:
             require_served_soon(world, probes, began_ms, f"shoal {command} exits with 0")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -15,6 +17,7 @@ from shoal.node import builtin_commands
 from shoal.node.runtime.cluster_node import ClusterNodeRuntime
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
+from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.loading import load_at_startup
 from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
@@ -125,6 +128,10 @@ class Process:
         except Killed:
             pass
         except CannotPersist:
+            self.node.exit()
+        except LoadingFailed as error:
+            if os.strerror(errno.ENOSPC) not in str(error):
+                raise
             self.node.exit()
         finally:
             running.process = previous
