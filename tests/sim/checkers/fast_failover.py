@@ -2,15 +2,50 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
 from tests.sim.checkers import Checker, Step, Violation
+from tests.sim.nodes.node import Ending, Node
+
+if TYPE_CHECKING:
+    from tests.sim.world import World
+
+CRASH_LOOP_EXITS = 3
+STABLE_UPTIME_MS = 3000
+"""A process that has run for this long and a node timeout ends a crash loop."""
 
 
 class PrimariesWithAnAofAreAwaited(Checker):
     """Reports the takeover itself. It loses writes only if the replica lags, which few seeds arrange."""
 
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._started_ms: dict[Node, int] = {}
+        self._exits_ms: defaultdict[Node, list[int]] = defaultdict(list)
+        """The times of each node's exits since its last long run."""
+
+    def started(self, node: Node) -> None:
+        self._started_ms[node] = self.world.scheduler.now
+
+    def ended(self, node: Node, ending: Ending) -> None:
+        now_ms = self.world.scheduler.now
+        if now_ms - self._started_ms[node] > STABLE_UPTIME_MS + self.world.options.node_timeout_ms:
+            self._exits_ms[node].clear()
+        self._exits_ms[node].append(now_ms)
+
+    def _is_in_crash_loop(self, node: Node) -> bool:
+        """Whether the node has kept exiting for a node timeout, and so has had its time to restart."""
+        exits_ms = self._exits_ms[node]
+        if len(exits_ms) < CRASH_LOOP_EXITS:
+            return False
+        return self.world.scheduler.now - exits_ms[0] >= self.world.options.node_timeout_ms
+
     def stepped(self, step: Step) -> None:
         node, former = step.node, step.predecessor
         if former is None or not node.view.myself.slot_count or self.world.options.durable_replicas:
+            return
+        if former.server.config.cluster_fast_failover == "auto" and self._is_in_crash_loop(former):
             return
         config, known = former.server.config, node.view.nodes.get(former.id)
         is_early = known is not None and known.is_early and known.fail

@@ -31,7 +31,7 @@ RECOVERY_TIMEOUTS = 3
 SYNC_TICKS = 4
 SYNC_DELAYS = 20
 """A full sync and the change of members take about this many ticks, and packets in sequence."""
-STABLE_TIMEOUTS = (3, 3, 3, 10)
+STABLE_TIMEOUTS = (3, 3, 3, 3, 3, 10)
 """Mostly short, to save CPU time. The long one outlasts every ban and backoff."""
 NOTICE_MS = 2000
 """With a node timeout, the time after which the tools must know of a fault."""
@@ -52,6 +52,8 @@ class GrayFailure:
         """The ends of a broken link. A replica behind it does not work, even if it seems connected."""
         self._is_survivable = False
         """Whether the cluster must serve even without a spare."""
+        self._keeps_its_role = False
+        """With `cluster-fast-failover no`, a primary that restarts in time is not replaced, as in Redis."""
 
     def run(self, kind: str) -> None:
         world = self._world
@@ -61,12 +63,15 @@ class GrayFailure:
         has_spare = bool(world.options.layout and self._spares())
         self._probes = start_probes(world, self._rng)
         victim = self._strike(kind)
-        if has_spare:
+        if self._keeps_its_role:
+            self._require_outage_reported()
+        elif has_spare:
             self._require_recovery(limit_ms=RECOVERY_TIMEOUTS * self._timeout_ms + self._sync_ms())
         elif self._is_survivable:
             self._require_stability(needs_replicas=False)
         else:
-            self._call_the_operator()
+            self._require_outage_reported()
+            self._provide_spare()
         self._require_disk_reported(victim)
         world.note("the gray failure ends")
         world.clients.stop()
@@ -142,12 +147,10 @@ class GrayFailure:
         self._repairs.append(gray_faults.crash_in_a_loop(node, up_ms=up_ms, down_ms=down_ms))
 
     def _disable(self, node: Node, *, crashes: bool) -> None:
-        """Without a layout, a primary that restarts within the node timeout keeps its role, as in Redis."""
         self._world.faults.kept_down.add(node)
-        keeps_role = crashes and node.view.myself.owns_slots
-        self._is_survivable = (
-            self._has_votes_without(node) and self._has_copies_without(node) and not keeps_role
-        )
+        is_awaited = node.view.myself.owns_slots and node.server.config.cluster_fast_failover == "no"
+        self._keeps_its_role = crashes and is_awaited
+        self._is_survivable = self._has_votes_without(node) and self._has_copies_without(node)
 
     def _part_of_a_timeout(self, least: float, most: float) -> int:
         return int(self._rng.uniform(least, most) * self._timeout_ms)
@@ -222,11 +225,14 @@ class GrayFailure:
             if len(working) < primary.server.config.cluster_layout.replicas:
                 yield f"{primary} has {len(working)} working replicas despite a spare"
 
-    def _call_the_operator(self) -> None:
+    def _require_outage_reported(self) -> None:
         world = self._world
         world.run(RECOVERY_TIMEOUTS * self._timeout_ms + NOTICE_MS)
         if down := unserved(self._probes, world.scheduler.now - self._timeout_ms - NOTICE_MS):
             require_reported(world, choose_entry(world, self._rng), down)
+
+    def _provide_spare(self) -> None:
+        world = self._world
         if world.options.layout:
             world.note("the operator starts a spare")
             world.add_machine().start()

@@ -44,6 +44,8 @@ class Probe:
         self.served_ms = world.scheduler.now
         """When the last acknowledged write began."""
         self.failures: list[Operation] = []
+        self._recovered_ms = 0
+        """When the first write after the last failure was acknowledged."""
         self._write(world.owner_of(slot))
 
     @property
@@ -53,8 +55,8 @@ class Probe:
 
     @property
     def outage_ms(self) -> int:
-        """The time from the first failed write to the last. Service that comes and goes is an outage."""
-        return self.failed_ms - _began_ms(self.failures[0]) if self.failures else 0
+        """The time from the first failed write until service is back for good. Read it after that."""
+        return self._recovered_ms - _began_ms(self.failures[0]) if self.failures else 0
 
     def _write(self, node: Node, redirects: int = 0) -> None:
         def finish(replies: list[Any]) -> None:
@@ -79,6 +81,8 @@ class Probe:
         world = self._world
         timeout_ms = world.options.node_timeout_ms
         if write.outcome is Outcome.ACKNOWLEDGED:
+            if self.served_ms < self.failed_ms:
+                self._recovered_ms = world.scheduler.now
             self.served_ms = _began_ms(write)
             self._unanswered_runs.clear()
             world.scheduler.after(timeout_ms // WRITES_PER_TIMEOUT, lambda: self._write(node))
