@@ -432,6 +432,9 @@ class World(Cluster):
             change = Step(node, event, predecessor, empties, self._find_forgotten(node, is_reset=is_reset))
             for checker in self._checkers:
                 checker.stepped(change)
+            if is_promoted and node.server.is_primary:  # it had no address to follow, so no RoleChanged comes
+                for checker in self._checkers:
+                    checker.promoted(node)
             if is_reset and self.options.layout:  # it has left
                 self.scheduler.after(self.options.tick_ms, partial(self.scrap, node))
         return effects
