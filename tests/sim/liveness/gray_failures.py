@@ -36,6 +36,8 @@ STABLE_TIMEOUTS = (3, 3, 3, 3, 3, 10)
 NOTICE_MS = 2000
 """With a node timeout, the time after which the tools must know of a fault."""
 SPARE_SHARE = 0.8
+START_DELAYS = 6
+"""A process takes longer to start than a few round trips, so its peers find its port closed."""
 
 
 class GrayFailure:
@@ -124,7 +126,7 @@ class GrayFailure:
         self._disable(node, crashes=node.server.aof.syncs_always)
         self._world.faults.troubled_disks.add(node)
         self._repairs.append(gray_faults.fill_disk(node))
-        self._repairs.append(gray_faults.supervise(node, down_ms=self._part_of_a_timeout(0.1, 0.5)))
+        self._repairs.append(gray_faults.supervise(node, down_ms=self._draw_downtime_ms()))
 
     def hung_disk(self, node: Node) -> None:
         """Often, the node has to save nodes.conf soon afterwards."""
@@ -139,10 +141,10 @@ class GrayFailure:
             )
 
     def crash_loop(self, node: Node) -> None:
-        """The node is never away for a node timeout."""
+        """The node is back before the node timeout, unless the network is very slow."""
         self._disable(node, crashes=True)
         up_ms = self._part_of_a_timeout(0.05, 0.6)
-        down_ms = self._part_of_a_timeout(0.2, 0.7)
+        down_ms = self._draw_downtime_ms()
         self._fault += f" ({up_ms=}, {down_ms=})"
         self._repairs.append(gray_faults.crash_in_a_loop(node, up_ms=up_ms, down_ms=down_ms))
 
@@ -151,6 +153,9 @@ class GrayFailure:
         is_awaited = node.view.myself.owns_slots and node.server.config.cluster_fast_failover == "no"
         self._keeps_its_role = crashes and is_awaited
         self._is_survivable = self._has_votes_without(node) and self._has_copies_without(node)
+
+    def _draw_downtime_ms(self) -> int:
+        return max(self._part_of_a_timeout(0.1, 0.7), START_DELAYS * self._world.options.max_delay_ms)
 
     def _part_of_a_timeout(self, least: float, most: float) -> int:
         return int(self._rng.uniform(least, most) * self._timeout_ms)

@@ -12,6 +12,8 @@ from functools import partial
 
 from tests.sim.nodes.node import Node
 
+WATCH_EVERY_MS = 20
+
 Repair = Callable[[], None]
 
 
@@ -46,24 +48,27 @@ def hang_disk(node: Node) -> Repair:
 
 
 def supervise(node: Node, *, down_ms: int = 100) -> Repair:
-    """Restart the node within `down_ms` whenever it has ended. The repair leaves it running."""
+    """Restart the node `down_ms` after each exit. The repair leaves it running."""
     is_active = True
+    scheduler = node.network.scheduler
 
     def watch() -> None:
-        if is_active:
-            start()
-            node.network.scheduler.after(down_ms, watch)
-
-    def start() -> None:
         if not node.is_alive:
-            node.start()
+            scheduler.after(down_ms, restart)
+        elif is_active:
+            scheduler.after(WATCH_EVERY_MS, watch)
+
+    def restart() -> None:
+        if is_active:
+            _start_if_dead(node)
+            watch()
 
     def repair() -> None:
         nonlocal is_active
         is_active = False
-        start()
+        _start_if_dead(node)
 
-    node.network.scheduler.after(down_ms, watch)
+    watch()
     return repair
 
 
@@ -85,8 +90,12 @@ def crash_in_a_loop(node: Node, *, up_ms: int, down_ms: int = 100) -> Repair:
     def repair() -> None:
         nonlocal is_active
         is_active = False
-        if not node.is_alive:
-            node.start()
+        _start_if_dead(node)
 
     crash()
     return repair
+
+
+def _start_if_dead(node: Node) -> None:
+    if not node.is_alive:
+        node.start()
