@@ -193,7 +193,11 @@ def select_slice(part: slice, batch: Batch, search: Search) -> Iterator[Batch]:
 def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -> Iterator[Batch]:
     """`*`."""
     if batch.routes is None and len(batch.nodes) == 1 and kind_of(batch.nodes[0]) == ARRAY:
-        return _elements(batch.nodes[0])  # the usual case
+        array = batch.nodes[0]  # the usual case
+        if isinstance(array, bytes):
+            elements: list[Any] = text_loops.split(array, 1, len(array) - 1)
+            return iter((Batch(elements, None),))
+        return _elements(array)
     if batch.routes is None and not keeps_scalars:
         return _children(batch.nodes, search)
     return _gathered(batch, search, children_in_parts, keeps_scalars)

@@ -7,7 +7,6 @@ the shard sends only its subtotals or its best rows. The node that was asked doe
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Generator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, replace
@@ -91,7 +90,7 @@ class Aggregation(QueryRequest):
         self._others = self.stages[plan.leading_count :]
         self._next = None if is_ranked or not self._others else self._others[0]
         self._reader: Reader | None = None
-        self._rounds_left: deque[list[bytes]] = deque()
+        self._rounds_left: list[list[bytes]] = []
         """The keys for each."""
         self.matches = 0
         """Those of the rounds that have ended. A shard's count is that after its leading stages."""
@@ -113,7 +112,8 @@ class Aggregation(QueryRequest):
 
     @property
     def found(self) -> int:
-        return self.matches + (self._reader.total if self._reader else 0) + sum(map(len, self._rounds_left))
+        unread = sum(map(len, self._rounds_left)) if self._rounds_left else 0
+        return self.matches + (self._reader.total if self._reader else 0) + unread
 
     @property
     def total(self) -> int:
@@ -272,7 +272,7 @@ class Aggregation(QueryRequest):
             if not self._rounds_left:
                 return
             self.options = copy(self.options)
-            self.options.in_keys = keys = self._rounds_left.popleft()
+            self.options.in_keys = keys = self._rounds_left.pop(0)
             self.budget.release(column_size(cast(list[Value], keys)))
             ask = Ask((b"INKEYS", b"%d" % len(keys), *keys))
 

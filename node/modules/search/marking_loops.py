@@ -27,8 +27,9 @@ def find_marks(
     """A word is marked if it, or its stem, is among the terms.
 
     `words` are all those of the text. Making them takes most of the time. Without them, even a stop word is
-    passed over if it begins with a letter or digit of ASCII that is not among the `initials`. That overstates
-    the gaps between marks, so the `exact_gap` words after each mark are never passed over.
+    passed over if it begins with a letter or digit of ASCII that is not among the `initials`. Such words have
+    no exact positions. So the `exact_gap` words after each mark are never passed over, and any longer gap
+    between two marks stays longer than that.
     """
     data, size, is_letter, can_be_escaped = text, len(text), _IS_LETTER, _CAN_BE_ESCAPED
     table = _IS_ALPHANUMERIC[:]
@@ -37,7 +38,12 @@ def find_marks(
         is_passed[byte] = is_passed[byte & 0xDF] = 0  # in both cases
     marks, at, count, position = [], 0, 0, 0
     exact_until = 0
+    may_skip = words is None and b"\\" not in text
     while at < size:
+        if may_skip and position >= exact_until and at > 0:
+            # Without `and`, this has one branch, which the processor predicts.
+            while at < size and not is_letter[data[at]] & ~is_letter[data[at - 1]] & ~is_passed[data[at]]:
+                at += 1
         start = at
         while at < size:
             if is_letter[data[at]]:

@@ -42,12 +42,7 @@ class Options(dict[bytes, int]):
         return require_integer(self.operands(keyword, 1, error)[0], error)
 
     def policy(self, keyword: bytes) -> bytes | None:
-        if keyword not in self:
-            return None
-        policy = self.operands(keyword, 1, "ERR TSDB: Couldn't parse DUPLICATE_POLICY")[0].lower()
-        if policy not in POLICIES:
-            raise CommandError("ERR TSDB: Unknown DUPLICATE_POLICY")
-        return POLICIES[POLICIES.index(policy)]  # one object for all series
+        return parse_policy(self.after(keyword)) if keyword in self else None
 
     def ignore(self) -> tuple[int, float]:
         error = "ERR TSDB: Couldn't parse IGNORE"
@@ -73,6 +68,16 @@ class Options(dict[bytes, int]):
         if duration <= 0:
             raise CommandError("ERR TSDB: bucketDuration must be greater than zero")
         return kinds, duration
+
+
+def parse_policy(operands: Sequence[bytes]) -> bytes | None:
+    """Return the duplicate policy that the first word names."""
+    if not operands:
+        raise CommandError("ERR TSDB: Couldn't parse DUPLICATE_POLICY")
+    policy = operands[0].lower()
+    if policy not in POLICIES:
+        raise CommandError("ERR TSDB: Unknown DUPLICATE_POLICY")
+    return POLICIES[POLICIES.index(policy)]  # one object for all series
 
 
 def wrong_arity(command: str) -> CommandError:

@@ -248,19 +248,20 @@ def _by_group(
     for row in rows:
         groups.setdefault(row[1], []).append(row)
     heads, endings, kind = [], [], bucket_loops.AGGREGATORS.index(grouping.reducer)
+    resp = call.protocol
     for value, members in sorted(groups.items()):
-        keys = [row[0] for row in members]
+        keys, _, all_times, all_values = zip(*members, strict=True)
         labels: Labels = (
             (grouping.label, value),
             (b"__reducer__", grouping.reducer),
             (b"__source__", b",".join(keys)),
         )
         facts = b""
-        if call.protocol == 3:
+        if resp == 3:
             facts = encode_reply({b"reducers": [grouping.reducer]}, 3) + encode_reply({b"sources": keys}, 3)
             labels = labels[:1] if shown.has_all else labels
-        times = array("Q", b"".join([row[2] for row in members]))
-        values = array("d", b"".join([row[3] for row in members]))
+        times = array("Q", b"".join(all_times))
+        values = array("d", b"".join(all_values))
         heads.append((b"%b=%b" % labels[0], shown.of(labels)))
-        endings.append(facts + encode_samples(*reduced(times, values, kind, query), call.protocol))
-    return series_reply(call.protocol, heads, endings, 3 if call.protocol == 3 else 1)
+        endings.append(facts + encode_samples(*reduced(times, values, kind, query), resp))
+    return series_reply(resp, heads, endings, 3 if resp == 3 else 1)

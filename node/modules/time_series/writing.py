@@ -11,7 +11,7 @@ from shoal.node.modules.time_series.compaction import follow_append, follow_chan
 from shoal.node.modules.time_series.late_runs import LateRuns
 from shoal.node.modules.time_series.loops import bucket_loops, sample_text_loops
 from shoal.node.modules.time_series.managing import create_for_sample, default_policy
-from shoal.node.modules.time_series.options import Options, wrong_arity
+from shoal.node.modules.time_series.options import Options, parse_policy, wrong_arity
 from shoal.node.modules.time_series.range_query import parse_interval
 from shoal.node.modules.time_series.series import COUNTED_BITS, POLICIES, WRONG_TYPE, Series, changed_series
 from shoal.node.modules.time_series.timeline import Sample
@@ -138,10 +138,16 @@ def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) ->
 
 def _are_harmless(words: Sequence[bytes]) -> bool:
     """An append to an existing series ignores all options, but refuses a wrong ON_DUPLICATE."""
+    at = _position_after(b"ON_DUPLICATE", words)
+    return not at or (at < len(words) and words[at].lower() in POLICIES)
+
+
+def _position_after(keyword: bytes, words: Sequence[bytes]) -> int:
+    """Return where an option's operand is, or 0 without the option. This is cheaper than `Options`."""
     for at in range(len(words)):
-        if len(words[at]) == len(b"ON_DUPLICATE") and words[at].upper() == b"ON_DUPLICATE":
-            return at + 1 < len(words) and words[at + 1].lower() in POLICIES
-    return True
+        if len(words[at]) == len(keyword) and words[at].upper() == keyword:
+            return at + 1
+    return 0
 
 
 def _add(
@@ -154,7 +160,8 @@ def _add(
         series, words = create_for_sample(call, key, Options("ts.add", words)), ()
     elif type(series) is not Series:
         raise CommandError(_NOT_A_SERIES)
-    policy = (words and Options("ts.add", words).policy(b"ON_DUPLICATE")) or series.policy
+    at = _position_after(b"ON_DUPLICATE", words)
+    policy = parse_policy(words[at:]) if at else series.policy
     if policy is None:
         policy, is_rewritten = default_policy(call), True
     if not _store(call, series, time, value, policy):
@@ -252,7 +259,7 @@ def _change_by(
     change = sample_text_loops.parse_value(amount) if len(amount) <= _SHORT_NUMBER else _NAN
     if math.isnan(change) or not change:  # an amount may have more forms than a value, and must not underflow
         change = require_float(amount, "ERR TSDB: invalid increase/decrease value")
-    time = _time_among(call, Options(command, words)) if words else db.keyspace.now_ms
+    time = _time_among(call, command, words) if words else db.keyspace.now_ms
     if series is None:
         series = create_for_sample(call, key, Options(command, words))
     tail = series.timeline.tail
@@ -269,8 +276,11 @@ def _change_by(
     return time
 
 
-def _time_among(call: Call, options: Options) -> int:
-    (timestamp,) = options.operands(b"TIMESTAMP", 1) if b"TIMESTAMP" in options else (b"*",)
+def _time_among(call: Call, command: str, words: Sequence[bytes]) -> int:
+    at = _position_after(b"TIMESTAMP", words)
+    if at == len(words):
+        raise wrong_arity(command)
+    timestamp = words[at] if at else b"*"
     time = sample_text_loops.parse_timestamp(timestamp)
     return time if time >= 0 else _present_time(call, timestamp)
 

@@ -30,6 +30,8 @@ class SharedMemory:
 class QueryBudget(Budget):
     """Its bytes count for the memory of all aggregations."""
 
+    __slots__ = ("shared",)
+
     def __init__(self, shared: SharedMemory) -> None:
         super().__init__()
         self.shared = shared

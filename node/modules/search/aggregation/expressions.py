@@ -108,6 +108,7 @@ _OPERATORS: dict[bytes, tuple[int, Operator | None, np.ufunc | None]] = {
     b"^": (7, _arithmetic(math.pow), None),  # numpy's last digit can differ
 }
 """How tightly each binds, and what it computes for two values and for two columns."""
+_DOUBLE = np.dtype(np.float64)
 _NOT, _SIGN = 3, 8
 _NEGATE = _arithmetic(operator.mul)
 _SHORT = 256
@@ -191,7 +192,7 @@ class _Parser:
         )
         if constant is not None or token.upper() == b"NULL":
             self._tokens.pop()
-            of_columns = (lambda columns: constant) if type(constant) is float else None
+            of_columns = _constant_column(constant) if type(constant) is float else None
             return _Term(lambda row, budget: constant, of_columns)
         if token[:1].isalpha() and self._tokens[-2][0] == b"(":
             return self._call()
@@ -279,10 +280,15 @@ def _chain_of_columns(first: _Term, rest: list[tuple[bytes, _Term]]) -> OfColumn
     def of_columns(columns: Row) -> Any:
         value = start(columns)
         for compute, operand in links:
-            value = np.asarray(compute(value, operand(columns)), np.float64)
+            value = np.asarray(compute(value, operand(columns)), _DOUBLE)
         return value
 
     return of_columns
+
+
+def _constant_column(number: float) -> OfColumns:
+    converted = np.array(number)  # numpy would convert a float again for each batch
+    return lambda columns: converted
 
 
 def _mapped(compute: Callable[[Any], Any], term: _Term) -> OfColumns | None:

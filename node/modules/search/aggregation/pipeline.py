@@ -35,7 +35,7 @@ _MAX_BYTES_AT_ONCE = 1 << 20
 
 def _evaluated(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Any]]:
     """Yield the batch in pieces of a moment's work, each with its results."""
-    count = max(_MAX_NUMBERS_AT_ONCE // expression.token_count, 1)
+    count = _MAX_NUMBERS_AT_ONCE // expression.token_count or 1
     for start in range(0, batch.count, count):
         piece = batch.sliced(start, start + count)
         if (numbers := _of_columns(expression, piece, budget)) is not None:

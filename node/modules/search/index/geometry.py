@@ -67,15 +67,15 @@ def _enclose(outer: Any, inner: Any, *, has_many_edges: bool = False) -> Mask:
     mask: Mask = spherely.contains(outer, inner)
     has_border, is_point = spherely.get_dimension(outer) > 0, spherely.get_dimension(inner) == 0
     points, polygons = mask & has_border & is_point, ~mask & has_border & ~is_point
-    if has_many_edges and points.any():
+    if has_many_edges and np.count_nonzero(points):
         points[points.nonzero()] = _are_near_border(outer[points], inner[points])
-    if points.any():
+    if np.count_nonzero(points):
         around = outer[points]
         borders = spherely.boundary(around[:1] if around[0] is around[-1] else around)  # a query has just one
         mask[points] = spherely.distance(borders, inner[points]) >= _ROUNDING_METERS
-    if polygons.any():
+    if np.count_nonzero(polygons):
         polygons[polygons.nonzero()] = spherely.intersects(outer[polygons], inner[polygons])
-    if polygons.any():
+    if np.count_nonzero(polygons):
         outside = spherely.difference(inner[polygons], outer[polygons])
         mask[polygons] = spherely.area(outside) <= spherely.perimeter(outside) * _ROUNDING_METERS
     return mask

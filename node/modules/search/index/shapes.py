@@ -124,7 +124,8 @@ class ShapeIndex:
 
     def in_strip(self, shape: Shape) -> Ids:
         """Return at least the documents that `are_near` accepts."""
-        return np.concatenate([NO_IDS, *(pairs.ids(span) for pairs, span in self._runs(shape))])
+        runs = [pairs.ids(span) for pairs, span in self._runs(shape)]
+        return runs[0] if len(runs) == 1 else np.concatenate([NO_IDS, *runs])
 
     def are_near(self, shape: Shape, ids: Ids) -> Mask:
         return self._may_meet(self._boxes.take(ids, axis=0), shape.box)
@@ -133,7 +134,7 @@ class ShapeIndex:
         """Each of the documents must have a shape."""
         mask = np.empty(len(ids), np.bool_)
         geometries = np.fromiter(map(self._geometries.__getitem__, ids), object, len(ids))
-        most = self._points[ids].max()
+        most = int(self._points[ids].max())
         batch = _PAIRS_PER_CALL // (shape.points if most == 1 else (shape.points + most) ** 2) + 1
         for start in range(0, len(ids), batch):
             check()

@@ -206,7 +206,7 @@ class Predicate(Step):
 
     def find(self) -> Found:
         ids = self._candidates()
-        return ids[self._test(ids)], self._score
+        return ids[self._test(ids)] if len(ids) else ids, self._score
 
     def test(self, ids: Ids) -> Tested:
         return self._test(ids), self._score
@@ -302,6 +302,8 @@ class Verified(Step):
 
     def find(self) -> Found:
         ids, scores = self._child.find()
+        if not len(ids):
+            return ids, scores
         mask = self._verify(ids)
         return ids[mask], picked(scores, mask)
 

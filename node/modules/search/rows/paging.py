@@ -23,7 +23,7 @@ _HERE = object()
 """The answer of a node that has all documents, and so needs no network."""
 
 
-@dataclass
+@dataclass(slots=True)
 class Page:
     rows: Output
     count: int = 0

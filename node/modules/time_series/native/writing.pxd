@@ -31,6 +31,10 @@ cdef bint _append(db, key, series, int64_t time, double value, event) except -1
 @cython.locals(at=Py_ssize_t)
 cdef bint _are_harmless(tuple words) except -1
 
+
+@cython.locals(at=Py_ssize_t)
+cdef Py_ssize_t _position_after(bytes keyword, tuple words) except -1
+
 cdef _add(call, key, series, timestamp, text, words)
 
 
@@ -43,4 +47,4 @@ cdef _propagate_samples(call, list stored, bint is_one_by_one)
 @cython.locals(tail=Chunk, change=double, value=double)
 cdef _change_by(call, key, bytes amount, tuple words, command, int sign)
 
-cdef _time_among(call, options)
+cdef _time_among(call, command, tuple words)
