@@ -74,6 +74,7 @@ class ClientInput:
         self._context.active_clients.sessions.add(session)
         self._context.statistics.reads += 1
         self._context.statistics.input_bytes += len(data)
+        session.total_input_bytes += len(data)
         if session.unreceived_pops is not None:
             self._pop_log.input_arrived(session)
         if not self._defer(session, data):

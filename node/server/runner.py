@@ -198,6 +198,8 @@ class CommandRunner:
         if not is_resumed:
             entry.histogram_ns[elapsed_ns.bit_length()] += 1
             self._context.statistics.commands += 1
+            if not session.is_on_plain_port:  # that port counts them, wherever they run
+                session.client.total_commands += 1
         if session.is_metered and entry.is_metered and argv:
             self._metered.append((session.db, entry, argv, session.db.home_slot, elapsed_ns, 0, is_resumed))
         if elapsed_ns >= timer.slow_after_ns and (argv if is_resumed else session.blocked is None):

@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from tests.differential import plain_mode
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.grammar import Part, read_commands
 from tests.differential.test_all_types import FAMILIES
@@ -103,3 +104,16 @@ def test_the_number_of_error_codes_from_scripts_is_limited(valkey8: RealServer) 
         reports.append(server.ask(b"INFO errorstats\r\n"))
     assert reports[0] == reports[1]
     assert b"errorstat_ERRORSTATS_OVERFLOW:count=24" in reports[0]
+
+
+@plain_mode.differs("the commands of a script count on its shard")
+def test_a_client_counts_the_commands_of_its_transactions_and_scripts(redis88: RealServer) -> None:
+    lines = (
+        b"CLIENT INFO; SET k v; MULTI; GET k; EXEC; NOSUCH; EVAL redis.call('get','k') 0; ROLE; CLIENT INFO"
+    )
+    traffic = encoded([tuple(line.split()) for line in lines.split(b";")])
+    counts = []
+    for server in (our_client(), Theirs(redis88)):
+        before, after = map(int, re.findall(rb"tot-cmds=(\d+)", server.ask(traffic)))
+        counts.append(after - before)
+    assert counts == [8, 8]

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -73,6 +74,22 @@ def converse(address: Address, database: int, data: bytes) -> bytes:
         with suppress(OSError):
             server.socket.shutdown(socket.SHUT_RDWR)
     return b"".join(parts)
+
+
+def test_a_client_counts_its_bytes_and_commands(addresses, database: int) -> None:
+    traffic = encoded([(b"SET", b"k", b"v"), (b"GET", b"k"), (b"MGET", b"k", b"j"), (b"PING",)] * 3)
+    growths = []
+    for address in addresses:
+        with closing(RealServer(address)) as server:
+            server.run("SELECT", database)
+            server.run("DEL", "j")
+            infos = [server.run("CLIENT", "INFO").value]
+            Theirs(server).ask(traffic)
+            infos.append(server.run("CLIENT", "INFO").value)
+        before, after = (re.findall(rb"tot-(?:net-in|net-out|cmds)=(\d+)", info) for info in infos)
+        received, sent, commands = (int(new) - int(old) for old, new in zip(before, after, strict=True))
+        growths.append((received, sent - len(infos[0]), commands))
+    assert growths[0] == growths[1]
 
 
 # --- generated commands --------------------------------------------------------------------------------

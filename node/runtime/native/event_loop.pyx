@@ -40,6 +40,7 @@ cdef int64_t EXPIRE_EVERY_NS = EXPIRE_EVERY_MS * 1_000_000
 cdef Py_ssize_t READ_SIZE = connection_module.READ_SIZE
 cdef Py_ssize_t MAX_SEND_BYTES = connection_module.MAX_SEND_BYTES
 
+cdef Attribute TOTAL_OUTPUT_BYTES = attribute(Session, "total_output_bytes")
 cdef Attribute SESSION = attribute(Connection, "session")
 cdef Attribute FD = attribute(Connection, "fd")
 cdef Attribute UNSENT = attribute(Connection, "unsent")
@@ -381,6 +382,7 @@ cdef class EventLoop:
             return False
         self._writes += 1
         self._output_bytes += sent
+        store(session, TOTAL_OUTPUT_BYTES, <int64_t>load(session, TOTAL_OUTPUT_BYTES) + sent)
         if load(session, IS_REPLICA_LINK):
             self._replication_bytes += sent
         store(session, OUT_BYTES, out_bytes - sent)

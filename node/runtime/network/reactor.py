@@ -308,6 +308,7 @@ class Reactor:
     def _count_output(self, session: Session, size: int) -> None:
         statistics = self.server.statistics
         statistics.output_bytes += size
+        session.total_output_bytes += size
         if session.is_replica_link:
             statistics.replication_output_bytes += size
 

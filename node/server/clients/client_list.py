@@ -43,7 +43,8 @@ def describe(session: Session, *running: bytes, shown_id: int = 0) -> bytes:
         f" omem={session.out_bytes} tot-mem={client_bytes(session)}"
         f" events={'rw' if session.out_bytes else 'r'} cmd={command} user={user} redir={redirection(session)}"
         f" resp={session.resp} lib-name={session.lib_name.decode()} lib-ver={session.lib_version.decode()}"
-        " io-thread=0"
+        f" io-thread=0 tot-net-in={session.total_input_bytes} tot-net-out={session.total_output_bytes}"
+        f" tot-cmds={session.total_commands}"
     )
     return line.encode("utf-8", "surrogateescape")
 

@@ -26,6 +26,7 @@ from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.native.stream_input import StreamInput
 from shoal.node.server.state.session import Session
 
+cdef Attribute TOTAL_INPUT_BYTES = attribute(Session, "total_input_bytes")
 cdef Attribute TRANSACTION = attribute(Session, "_transaction")
 cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
@@ -130,6 +131,7 @@ cdef class NativeInput:
             self._input.receive(session, to_bytes(data))
             return 0
         store(session, LAST_SEEN_MS, self._steady_ms)
+        store(session, TOTAL_INPUT_BYTES, <Py_ssize_t>load(session, TOTAL_INPUT_BYTES) + data.size)
         self._active.add(session)
         self._reads, self._input_bytes = self._reads + 1, self._input_bytes + data.size
         if not load(load(session, PARSER), AWAITED):

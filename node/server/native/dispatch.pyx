@@ -35,6 +35,7 @@ from shoal.node.server.monitoring import command_timing
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 
+cdef Attribute TOTAL_COMMANDS = attribute(Session, "total_commands")
 cdef Attribute DB = attribute(Session, "db")
 cdef Attribute RESP = attribute(Session, "resp")
 cdef Attribute TRACKER = attribute(Session, "_tracker")
@@ -98,6 +99,8 @@ cdef class NativeDispatcher:
         if self.timing.last_command is not None:
             store(self._session, LAST_ENTRY, self.timing.last_command.entry)
             self.timing.last_command = None
+        store(self._session, TOTAL_COMMANDS, <int64_t>load(self._session, TOTAL_COMMANDS) + self.timing.calls)
+        self.timing.calls = 0
         if self.tracker is not None:
             self.tracker = self._tracking.running = None
         self.queue_replies()

@@ -21,6 +21,7 @@ from shoal.node.server.state import command_entry, transaction
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.pop_log import POPS
 
+cdef Attribute TOTAL_COMMANDS = attribute(Session, "total_commands")
 cdef Attribute USER = attribute(Session, "_user")
 cdef Attribute RESTRICTED = attribute(Session, "restricted")
 cdef Attribute LAST_ENTRY = attribute(Session, "last_entry")
@@ -61,12 +62,14 @@ cdef class Forwarder:
         """Forward the next commands. Returns whether there were any that it could."""
         cdef pipelines.ClientPipeline client = <pipelines.ClientPipeline?>pipeline
         cdef Command last = None
+        cdef Py_ssize_t earlier = share.count
         while client.links is not None and not pipelines.ClientPipeline.is_full(client):
             if not self._forward_next(client, share):
                 break
             last = self._command
         if last is not None:
             store(session, LAST_ENTRY, last.entry)
+            store(session, TOTAL_COMMANDS, <Py_ssize_t>load(session, TOTAL_COMMANDS) + share.count - earlier)
         trim(&self._arguments)
         return last is not None
 

@@ -14,6 +14,7 @@ cdef class Timing:
     cdef Meter meter
     cdef int64_t started_ns  # of the client's current command
     cdef Command last_command
+    cdef int64_t calls  # those that the client's session has yet to count
     cdef int home_slot  # of the client's database, or NO_SLOT
     cdef object _timer
     cdef Commands _commands

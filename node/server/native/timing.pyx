@@ -36,6 +36,7 @@ cdef class Timing:
 
     cdef int record(self, session, const Request* request, int64_t elapsed_ns) except -1:
         """A command that has blocked enters the slow log when it finishes."""
+        self.calls += 1
         self._commands.count(<Command>request.command, elapsed_ns)
         if elapsed_ns >= self._slow_after_ns and session.blocked is None:
             argv = arguments_of(request.argv, request.argc)

@@ -166,6 +166,7 @@ class PlainPort:
         if not self._checks.admits_on_proxy(session, entry, argv):
             return
         session.last_entry = entry
+        session.total_commands += 1
         if entry not in self._handlers:
             self._handlers[entry] = self._handler_for(entry)
         if session.transaction is not None and name not in RUN_INSIDE_MULTI:

@@ -154,6 +154,9 @@ class Session(Call, ClientConditions):
         "restricted",
         "time_us",
         "told_readonly_ms",
+        "total_commands",
+        "total_input_bytes",
+        "total_output_bytes",
         "watched",
         "watched_changed",
         "write_offset",
@@ -176,6 +179,8 @@ class Session(Call, ClientConditions):
         """Whether the client uses TLS, so that redirects must name TLS ports."""
         self.name = self.lib_name = self.lib_version = b""
         self.created_ms = self.last_seen_ms = keyspace.steady_ms
+        self.total_commands = self.total_input_bytes = self.total_output_bytes = 0
+        """For CLIENT LIST. The commands include those of the client's scripts."""
         self.resp = 2
         self.member_secret: str | None = None
         """Set once the client counts as a member: the `cluster-secret` of that moment, which may be empty."""
