@@ -165,3 +165,9 @@ def compare_streams(real: RealServer, commands: list[Part], first: list[Command]
 
 def test_stream_commands_match_redis(redis88: RealServer) -> None:
     compare_streams(redis88, [*ENTRIES, *READS, *GROUP_COMMANDS], A_GROUP)
+
+
+def test_entries_read_is_capped_as_in_redis(redis88: RealServer) -> None:
+    lines = b"""XADD s 1-1 f v; XADD s 2-1 f v; XGROUP CREATE s g 2-1 ENTRIESREAD 5; XINFO GROUPS s;
+        XGROUP SETID s g 2-1 ENTRIESREAD 7; XINFO GROUPS s; XINFO STREAM s"""
+    Twin(redis88).check([tuple(line.split()) for line in lines.split(b";")])

@@ -187,9 +187,12 @@ cdef Outcome xgroup_setid(NativeCall call) except FAILED:
     cdef int64_t read
     if call.argc != 7 or not is_keyword(call.argv[5], b"entriesread"):
         return DECLINED
-    cdef PendingLists group = group_in(call.find_for_change_at(2), call.argv[3])
+    stream = call.find_for_change_at(2)
+    cdef PendingLists group = group_in(stream, call.argv[3])
     last_id = parse_id(call.argv[4], False)
     if group is None or last_id is None or not parse_integer(call.argv[6], &read) or read < -1:
+        return DECLINED
+    if read > stream.entries_added:  # Python caps it
         return DECLINED
     group.last_id, group.entries_read = last_id, None if read == -1 else <object>read
     write_ok(&call.reply)
