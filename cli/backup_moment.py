@@ -102,7 +102,8 @@ async def _begin(sources: Sequence[_Source], printer: Printer, *, assumed_delay:
 
 async def _wait_until_idle(sources: Sequence[_Source], printer: Printer) -> None:
     """A snapshot may have to wait for one that is running. Writes must not be paused meanwhile."""
-    deadline, is_announced = trio.current_time() + _BUSY_SECONDS, False
+    deadline = trio.current_time() + _BUSY_SECONDS
+    is_announced = False
     while any(busy := await for_each(sources, _Source.is_busy)):
         address = sources[busy.index(True)].address
         if trio.current_time() > deadline:
@@ -123,7 +124,9 @@ class _Source:
 
     def __init__(self, control: Client, link: Client, credentials: Credentials, lease: float) -> None:
         self.address = link.address
-        self._control, self._link, self._lease = control, link, lease
+        self._control = control
+        self._link = link
+        self._lease = lease
         self._credentials = credentials
         self.head_start = 0.0
         """The seconds by which the request precedes the pause, so that its delay passes while writes run."""

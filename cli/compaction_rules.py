@@ -104,10 +104,8 @@ class RuleCopier:
                 f"Created {count(self._created, 'compaction rule')}. Open buckets count only later samples."
             )
         if self.failures:
-            some, reason = (
-                ", ".join(map(str, list(self.failures)[:_NAMED])),
-                next(iter(self.failures.values())),
-            )
+            some = ", ".join(map(str, list(self.failures)[:_NAMED]))
+            reason = next(iter(self.failures.values()))
             amount = count(len(self.failures), "compaction rule")
             printer.error(f"Left out {amount}, such as {some} ({reason})")
 

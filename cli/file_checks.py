@@ -133,7 +133,8 @@ class KeylessSnapshot:
 
 def check_snapshot(path: Path, now_ms: int) -> SnapshotReport:
     """Read a snapshot up to its end or its first error. Raises OSError."""
-    report, reader = SnapshotReport(), _reader()
+    report = SnapshotReport()
+    reader = _reader()
     for chunk in _read_chunks(path):
         report.size += len(chunk)
         if not _feed_snapshot(report, reader, chunk, now_ms):
@@ -153,32 +154,39 @@ def _feed_snapshot(report: SnapshotReport, reader: RdbReader, chunk: bytes, now_
             report.count(event, now_ms)
     except RdbError as error:
         report.error = str(error)
-    report.version, report.offset = reader.version, reader.offset
+    report.version = reader.version
+    report.offset = reader.offset
     return not report.error
 
 
 def check_aof(path: Path, now_ms: int) -> AofReport:
     """Read a base or incremental file: an optional RDB preamble, then commands. Raises OSError."""
-    report, check = AofReport(path.name, path.stat().st_size), _CommandsCheck(0)
+    report = AofReport(path.name, path.stat().st_size)
+    check = _CommandsCheck(0)
     reader: RdbReader | None = None
     for chunk in _read_chunks(path):
         if check.fed == 0 and reader is None and chunk.startswith(SIGNATURES):
-            reader, report.snapshot = _reader(), SnapshotReport()
+            reader = _reader()
+            report.snapshot = SnapshotReport()
         if reader is not None and report.snapshot is not None:
             if not _feed_snapshot(report.snapshot, reader, chunk, now_ms):
                 report.error = report.snapshot.error
                 return report
             if not reader.finished:
                 continue
-            chunk, check = reader.surplus, _CommandsCheck(reader.offset)
-            report.snapshot.size, reader = reader.offset, None
+            chunk = reader.surplus
+            check = _CommandsCheck(reader.offset)
+            report.snapshot.size = reader.offset
+            reader = None
         if not check.feed(chunk):
             break
     if reader is not None:
         report.error = "the snapshot at its beginning is cut short"
         return report
-    report.valid_until, report.commands = check.valid_until, check.commands
-    report.error, report.in_transaction = check.error, check.transaction_began is not None
+    report.valid_until = check.valid_until
+    report.commands = check.commands
+    report.error = check.error
+    report.in_transaction = check.transaction_began is not None
     return report
 
 
@@ -200,7 +208,8 @@ class _CommandsCheck:
         try:
             commands = self._reader.feed(chunk)
         except AofError as error:
-            self.error, commands = f"{error} at offset {error.offset}", error.commands
+            self.error = f"{error} at offset {error.offset}"
+            commands = error.commands
         for argv, end in commands:
             self._count(argv, end)
         return not self.error

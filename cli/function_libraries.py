@@ -23,9 +23,11 @@ async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, 
     copied = 0
     for name, code in libraries.items():
         try:
-            is_loaded, reason = await load_library(cluster, name, code, replace=replace), _CONFLICT
+            is_loaded = await load_library(cluster, name, code, replace=replace)
+            reason = _CONFLICT
         except ReplyError as error:
-            is_loaded, reason = False, reason_of(error)
+            is_loaded = False
+            reason = reason_of(error)
         copied += is_loaded
         if not is_loaded:
             printer.error(f"The function library {text_of(name)} is left out: {reason}")

@@ -23,11 +23,14 @@ from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import open_snapshot_server
 from shoal.cli.topology.discovery import Cluster, expect_list
 
-_CREATE, _ALIAS, _SYNONYMS = b"FT.CREATE", b"FT.ALIASADD", b"FT.SYNUPDATE"
+_CREATE = b"FT.CREATE"
+_ALIAS = b"FT.ALIASADD"
+_SYNONYMS = b"FT.SYNUPDATE"
 _OVERWRITING = {_CREATE: "FT._RESTORE", _ALIAS: "FT.ALIASUPDATE"}
 _DICTIONARY = b"FT.DICTADD"
 _TITLES = {_CREATE: "", _ALIAS: "the alias ", _SYNONYMS: "the synonyms of ", _DICTIONARY: "the dictionary "}
-_NAMED, _WORDS_AT_ONCE = 10, 1000
+_NAMED = 10
+_WORDS_AT_ONCE = 1000
 
 
 class Name(NamedTuple):
@@ -222,7 +225,8 @@ class IndexCopier:
         try:
             definitions = await _read_from_snapshot(source.address, credentials)
         except CliError as problem:
-            definitions, reason = {}, str(problem)
+            definitions = {}
+            reason = str(problem)
         if not definitions:
             self._failures |= dict.fromkeys(_index_names(listed), reason)
         return definitions

@@ -162,7 +162,8 @@ async def _find_primary(
 
 
 async def _require_same_durability(new: Client, primary: Client) -> None:
-    own, wanted = needed_replicas(await read_state(new)), needed_replicas(await read_state(primary))
+    own = needed_replicas(await read_state(new))
+    wanted = needed_replicas(await read_state(primary))
     if own != wanted:
         raise CliError(
             f"{new.address} has cluster-durable-replicas {own}, but its primary {primary.address} has "

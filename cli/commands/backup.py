@@ -46,7 +46,8 @@ async def run_backup(
         return await _back_up_standalone(seed, credentials, printer, directory)
     backup = Backup(seed, credentials, printer, directory, pauses=pauses)
     files = await backup.run()
-    view, health = backup.view, check(backup.view)
+    view = backup.view
+    health = check(backup.view)
     printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
     _write_nodes(directory, describe_nodes(view, count_problems(view, health)))
     if not health.sound:
@@ -189,7 +190,8 @@ class Backup:
         deadline = trio.current_time() + _SETTLE_TIMEOUT
         while trio.current_time() < deadline:
             await trio.sleep(_QUIET_SECONDS)
-            earlier, placement = placement, await self._survey(waits_for_migrations=True)
+            earlier = placement
+            placement = await self._survey(waits_for_migrations=True)
             if placement == earlier and set(_missing_owners(self.view)).issubset(already_missing):
                 return placement
         raise _gave_up()
@@ -218,7 +220,8 @@ def _gave_up() -> CliError:
 
 def _missing_owners(view: Topology) -> list[str]:
     """The addresses of the owners that were not reached, including those that the seed does not know yet."""
-    claimed, reached = view.claimed_bits, {node.id for node in view.nodes}
+    claimed = view.claimed_bits
+    reached = {node.id for node in view.nodes}
     lines = [line for node in view.nodes for line in node.view if line.id not in reached]
     return sorted({f"{line.host}:{line.port}" for line in lines if line.slot_bits & ~claimed})
 

@@ -58,7 +58,8 @@ def _refuse_other_file(path: Path, report: AofReport) -> None:
 
 def _print_aof_report(report: AofReport, printer: Printer) -> None:
     if report.snapshot is not None and not report.snapshot.error:
-        keys, offset = report.snapshot.keys, report.snapshot.offset
+        keys = report.snapshot.keys
+        offset = report.snapshot.offset
         printer.line(f"[offset {offset}] RDB preamble is OK, {keys} keys read")
     printer.line(
         f"AOF analyzed: filename={report.name}, size={report.size}, ok_up_to={report.valid_until},"

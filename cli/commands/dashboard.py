@@ -34,7 +34,8 @@ async def run_dashboard(
             watching(seed, credentials, with_traffic=True) as observer,
             trio.open_nursery() as nursery,
         ):
-            monitor, token = Monitor(observer, title), secrets.token_hex(16)
+            monitor = Monitor(observer, title)
+            token = secrets.token_hex(16)
             nursery.start_soon(build_http_server(monitor, [listen.host, *names], token).serve, listener)
             if not ip_address(ip).is_loopback:
                 printer.warning(

@@ -27,7 +27,8 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
             raise CliError(f"the cluster in {directory} has no node on port {port}; nothing was deleted")
         if not delete:
             require_aofs_in_use(directory, cluster, cluster.ports)
-        alive, outsiders = cluster.alive, read_membership(directory, cluster).outsiders
+        alive = cluster.alive
+        outsiders = read_membership(directory, cluster).outsiders
         add_to_index(directory, cluster)  # the folder may have a new name, or come from an earlier release
         killed = await stop_processes(directory, alive, needs_data=not delete)
         kept = delete_cluster(directory, cluster) if delete else []
@@ -52,7 +53,8 @@ async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> 
     """These nodes have the only copy of their data. No file is deleted, because no record lists them."""
     if not delete:
         raise server.explain_loss()
-    alive, pids = server.cluster.alive, server.pids
+    alive = server.cluster.alive
+    pids = server.pids
     await kill_processes(alive)
     take_inventory()
     printer.ok(f"Stopped {server.name} ({pids}), whose folder was gone.")

@@ -39,7 +39,8 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
     printed = {event: event.note.slots for event in skipped}
     gaps: list[str] = []
     while True:
-        known, gaps = gaps, _gaps(observer.survey)
+        known = gaps
+        gaps = _gaps(observer.survey)
         for gap in gaps:
             if gap not in known:
                 print_stderr(escape(gap))

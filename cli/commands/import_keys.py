@@ -85,7 +85,8 @@ async def run_import(
                 await room.measure(link, each.source, into=each.target)
         room.require(printer, force=force)
         has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
-        indexes, rules = IndexCopier(cluster, printer, replace=options.replace), RuleCopier(cluster)
+        indexes = IndexCopier(cluster, printer, replace=options.replace)
+        rules = RuleCopier(cluster)
         for each in transfers:
             if each.source in indexed:
                 await _select(cluster, link, each)

@@ -38,7 +38,8 @@ async def run_on_node(
         port = await _find_node(cluster, node)
         if database is not None and port != node.port:  # a plain port leads to all nodes
             port = _node_of_database(action, directory, cluster, database)
-        address, process = Address(cluster.host, port), cluster.process_of(port)
+        address = Address(cluster.host, port)
+        process = cluster.process_of(port)
         done = f"{_DONE[action]} node {address}."
         if action in ("stop", "restart"):
             require_aofs_in_use(directory, cluster, [port])

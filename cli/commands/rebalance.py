@@ -76,7 +76,8 @@ async def run_rebalance(
 
 async def _measure(cluster: Cluster, by: str) -> dict[int, int]:
     """Return the keys or bytes of each slot on its owner."""
-    measure, primaries = keys_to_move if by == "keys" else bytes_to_move, cluster.view.primaries
+    measure = keys_to_move if by == "keys" else bytes_to_move
+    primaries = cluster.view.primaries
     columns = await for_each(primaries, lambda node: measure(cluster, node.id, node.slots))
     loads: dict[int, int] = {}
     for node, column in zip(primaries, columns, strict=True):

@@ -166,7 +166,8 @@ async def _fitting(
 
 
 def _summarize(restorer: Restorer, tally: Tally, printer: Printer, *, dry_run: bool, replace: bool) -> None:
-    keys, libraries = list(map(text_of, restorer.conflicts)), sorted(restorer.conflicting_libraries)
+    keys = list(map(text_of, restorer.conflicts))
+    libraries = sorted(restorer.conflicting_libraries)
     for kind, names in (("key", keys), ("function library", libraries)):
         differing = f"{count(len(names), kind)} with another value than in the backup"
         some = ", ".join(names[:_CONFLICTS_NAMED])
@@ -221,11 +222,13 @@ def _plan(snapshots: Sequence[Snapshot], *, last_wins: bool) -> list[Part]:
 
     The other value is in an importing slot, or on a primary that had not learned of its successor yet.
     """
-    served, shadowed = [], []
+    served = []
+    shadowed = []
     for snapshot in snapshots:
         others = [other for other in snapshots if other is not snapshot]
         lost = snapshot.owned & _owned_by(other for other in others if other.epoch > snapshot.epoch)
-        slots, foreign = snapshot.importing | lost, _owned_by(others)
+        slots = snapshot.importing | lost
+        foreign = _owned_by(others)
         served.append(Part(snapshot, ALL_SLOTS & ~slots, foreign))
         if slots:
             shadowed.append(Part(snapshot, slots, foreign))
@@ -332,7 +335,8 @@ class Restorer:
         payloads: dict[Sent, bytes] = {}
         source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
         for key in keys:
-            expiry_ms, payload = int(source.receive().checked().data), source.receive().checked().data
+            expiry_ms = int(source.receive().checked().data)
+            payload = source.receive().checked().data
             if payload:  # otherwise it has just expired
                 payloads[Sent(key, max(expiry_ms, 0))] = payload
         return payloads

@@ -117,8 +117,10 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
 async def _show_standalone(
     directory: Path, cluster: LocalCluster, credentials: Credentials, printer: Printer
 ) -> list[Json]:
-    address, process = cluster.addresses[0], cluster.process_of(cluster.ports[0])
-    header, pid = ["node", "role", "state", "keys", "pid"], process.pid if process.is_alive() else None
+    address = cluster.addresses[0]
+    process = cluster.process_of(cluster.ports[0])
+    header = ["node", "role", "state", "keys", "pid"]
+    pid = process.pid if process.is_alive() else None
     start = "restart" if run_folder() else f"up --dir {shlex.quote(str(directory))}"
     info: dict[str, str] | NoStatus = NoStatus(
         "down", f"{address} is not running; start it with shoal {start}"
@@ -133,7 +135,8 @@ async def _show_standalone(
         printer.errors.append(f"{address} is loading its data")
     elif info.get("master_link_status", "up") != "up":
         printer.errors.append(f"{address} has no link to its primary")
-    state, keys = "fail" if printer.errors else "ok", sum(keys_by_database(info).values())
+    state = "fail" if printer.errors else "ok"
+    keys = sum(keys_by_database(info).values())
     printer.table(header, [[str(address), role_of(info), state, str(keys), str(pid)]])
     return [{**describe_standalone(cluster, info), "state": state, "keys": keys}]
 
@@ -164,7 +167,8 @@ async def _show_cluster(
         if answer.serving != "ok":
             cluster_state = answer.state.get("cluster_state", "?")
             printer.errors.append(f"{address} is not serving: cluster_state {cluster_state}, {answer.link}")
-        role, owned = answer.node.role, slots_or_primary(answer.node, nodes)
+        role = answer.node.role
+        owned = slots_or_primary(answer.node, nodes)
         link = "1 replica" if answer.link == "1 replicas" else answer.link  # scripts compare the JSON's value
         rows.append([str(address), role, owned, answer.serving, link, answer.offset, str(pid or "-")])
         facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}

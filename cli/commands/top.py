@@ -28,7 +28,8 @@ _REPORT_WIDTH = 120
 async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> int:
     """Without a terminal, and on Windows, print the view once."""
     async with watching(seed, credentials, with_traffic=True) as observer:
-        monitor, console = Monitor(observer), Console(file=printer.out)
+        monitor = Monitor(observer)
+        console = Console(file=printer.out)
         is_interactive = printer.is_terminal and sys.stdin.isatty() and sys.platform != "win32"
         if is_interactive and not (printer.as_json or console.is_dumb_terminal):
             await _interact(monitor, console)
@@ -49,7 +50,8 @@ async def _report(monitor: Monitor, printer: Printer) -> None:
 async def _interact(monitor: Monitor, console: Console) -> None:
     from shoal.cli.live.keyboard import Keyboard, unbuffered_keyboard  # Windows has no termios
 
-    selection, live = Selection(), Live(console=console, screen=True, auto_refresh=False)
+    selection = Selection()
+    live = Live(console=console, screen=True, auto_refresh=False)
 
     def draw() -> None:
         live.update(Screen(monitor.overview, selection, console.width).frame(console.height), refresh=True)

@@ -58,7 +58,8 @@ def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
     if not parts:
         return _mark_omitted_seed(command, args)
     address = f"{parts.get('host', LOCAL_HOST)}:{parts.get('port', DEFAULT_PORT)}"
-    positionals, found = _positionals(command), _positional_indexes(command, args)
+    positionals = _positionals(command)
+    found = _positional_indexes(command, args)
     others = sum(action.nargs != REMAINDER for action in positionals) - 1
     if any(ADDRESS.fullmatch(args[index]) for index in found[others:]):
         command.error(_GIVEN_TWICE)

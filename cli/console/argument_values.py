@@ -111,7 +111,8 @@ def apply_url(url: Seeds, options: argparse.Namespace) -> None:
     if url.database or options.database is None:  # /0 does not override -n
         options.database = url.database
     if url.password is not None and not (url.password == HIDDEN_PASSWORD and options.password):
-        options.user, options.password = url.user, url.password
+        options.user = url.user
+        options.password = url.password
     for option, path in url.tls_files.items():
         setattr(options, option, getattr(options, option) or path)
 

@@ -63,7 +63,8 @@ class SubcommandParser(argparse.ArgumentParser):
             args.insert(1, args.pop(0))
         url = None
         if not args[0].startswith("-"):
-            command, rest = self.find(args[0]), args[1:]
+            command = self.find(args[0])
+            rest = args[1:]
             _refuse_singular_slot(command, rest)
             url = take_url(command, rest)
             args[1:] = respell_address(command, rest)

@@ -312,7 +312,9 @@ class OnNode(Command):
     reads_database = True
 
     def __init__(self, name: str, summary: str) -> None:
-        self.name, self.summary, self.examples = name, summary, f"  shoal {name} 7001"
+        self.name = name
+        self.summary = summary
+        self.examples = f"  shoal {name} 7001"
 
     def add_options(self, parser: ArgumentParser) -> None:
         parser.add_argument(

@@ -131,17 +131,20 @@ class Why(Command):
         if not options.seeds and options.kind is None and "://" in options.subject:
             with suppress(ValueError):  # a key such as https://example.org
                 apply_url(url := parse_seeds(options.subject), options)
-                options.seeds, options.subject = url.addresses, None
+                options.seeds = url.addresses
+                options.subject = None
         if not options.seeds and options.kind in (None, "node"):
             address = _address_in(options.subject)
             if address and local_owner(address):
-                options.seeds, options.subject = (address,), None
+                options.seeds = (address,)
+                options.subject = None
             else:
                 options.seeds = seeds_for_subject(options.subject)
         apply_target_seeds(options)
         options.seeds = options.seeds or default_seeds()
         if len(options.seeds) == 1 and (owner := local_owner(plain := options.seeds[0])):
-            options.plain_port, options.seeds = plain.port, seeds_behind(plain, owner)
+            options.plain_port = plain.port
+            options.seeds = seeds_behind(plain, owner)
             options.local_dir = owner.directory  # for its certificates
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

@@ -85,7 +85,8 @@ class CommandFaults(ABC):
     def _end_rules(self) -> None:
         affected = [process for process in self._processes if process.rules]
         for process in affected:
-            process.rules, process.are_rules_reset = [], True
+            process.rules = []
+            process.are_rules_reset = True
         _apply(affected)
 
 

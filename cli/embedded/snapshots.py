@@ -115,7 +115,8 @@ def _keys(client: BlockingClient, db: int) -> Iterator[tuple[bytes, Command]]:
     for keys in client.scan("COUNT", 200):
         client.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
         for key in keys:
-            expiry_ms, payload = int(client.receive().checked().data), client.receive().checked().data
+            expiry_ms = int(client.receive().checked().data)
+            payload = client.receive().checked().data
             yield key, ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", "REPLACE")
 
 

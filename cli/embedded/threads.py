@@ -25,7 +25,8 @@ async def wait_for(future: Future[Result]) -> Result:
         return await asyncio.shield(asyncio.wrap_future(future))
     import trio
 
-    done, token = trio.Event(), trio.lowlevel.current_trio_token()
+    done = trio.Event()
+    token = trio.lowlevel.current_trio_token()
 
     def wake(_: object) -> None:
         with suppress(trio.RunFinishedError):

@@ -30,8 +30,11 @@ _OPS_ROUNDS = 60
 class Monitor:
     def __init__(self, observer: Observer, name: str = "") -> None:
         self.history: deque[Sample] = deque(maxlen=HISTORY_ROUNDS)
-        self._observer, self._name = observer, name or str(observer.survey.topology.seed)
-        self._diagnosis, self._rows, self._moves = Diagnosis(), NodeRows(), Moves()
+        self._observer = observer
+        self._name = name or str(observer.survey.topology.seed)
+        self._diagnosis = Diagnosis()
+        self._rows = NodeRows()
+        self._moves = Moves()
         self._slow_log = workload.MergedSlowLog()
         self.overview = self._summarize(observer.survey)
 
@@ -44,7 +47,8 @@ class Monitor:
 
     def _summarize(self, survey: Survey) -> Overview:
         self._diagnosis.update(survey)
-        findings, nodes = self._diagnosis.lasting, self._rows.update(survey)
+        findings = self._diagnosis.lasting
+        nodes = self._rows.update(survey)
         problems = _problems(each for each in findings if not each.is_warning)
         state, tone = _state(survey, has_problems=bool(problems))
         self.history.append(sample := take_sample(survey, time.time()))

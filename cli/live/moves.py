@@ -39,7 +39,8 @@ class Moves:
         self._reshards = {
             ends: each for ends, each in self._reshards.items() if now - each.last_seen < _PAUSE_SECONDS
         }
-        before, self._slots = self._slots, {member.id: member.slots for member in survey.owners}
+        before = self._slots
+        self._slots = {member.id: member.slots for member in survey.owners}
         moves = []
         for source, target, slots, state in routes:
             owned = before.get(source, 0) | self._slots.get(source, 0)

@@ -35,7 +35,8 @@ class NodeRows:
         for owner in sorted(
             survey.primaries, key=lambda each: (each.id not in self._colors, ranges_of(each.slots))
         ):
-            taken, color = set(by_shard.values()), self._colors.get(owner.id, 0)
+            taken = set(by_shard.values())
+            color = self._colors.get(owner.id, 0)
             by_shard[owner.id] = next(free for free in count(color) if free not in taken)
         self._colors = {
             key: by_shard[each.shard] for key, each in survey.members.items() if each.shard in by_shard
@@ -43,7 +44,8 @@ class NodeRows:
 
 
 def _state(survey: Survey, member: Member) -> tuple[str, str]:
-    peers, reading = survey.peers_of(member).values(), member.reading
+    peers = survey.peers_of(member).values()
+    reading = member.reading
     flags = {flag for peer in peers for flag in peer.lines[member.id].flags}
     if "fail" in flags:
         return "failed", "bad"
@@ -63,7 +65,8 @@ def _state(survey: Survey, member: Member) -> tuple[str, str]:
 
 
 def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
-    role, slots = survey.role_of(member), member.slots
+    role = survey.role_of(member)
+    slots = member.slots
     state, tone = _state(survey, member)
     row = NodeRow(member.id, str(member), role, color, state, tone, ranges_of(slots), slots.bit_count())
     row.is_down = state in ("failed", "no answer")
@@ -78,7 +81,9 @@ def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
         "Error": str(member.failure or ""),
     }
     if (reading := member.reading) and reading.has_info:
-        row.keys, row.memory, row.clients = reading.node.keys, reading.number("used_memory"), reading.clients
+        row.keys = reading.node.keys
+        row.memory = reading.number("used_memory")
+        row.clients = reading.clients
         row.disk = _disk(reading)
         if not member.is_late:
             _add_rates(row, reading)
@@ -92,10 +97,8 @@ def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
 
 def _add_rates(row: NodeRow, reading: Reading) -> None:
     if reading.activities and reading.cpu_share is not None:
-        row.ops, row.errors = (
-            round(reading.activities[-1].command_rate, 1),
-            round(reading.activities[-1].error_rate, 1),
-        )
+        row.ops = round(reading.activities[-1].command_rate, 1)
+        row.errors = round(reading.activities[-1].error_rate, 1)
         row.cpu_percent = round(100 * reading.cpu_share, 1)
         row.latency_us = percentile(reading.activities[-_LATENCY_ROUNDS:], 0.99)
 

@@ -44,7 +44,9 @@ def _color(node: NodeRow) -> str:
 
 class Screen:
     def __init__(self, overview: Overview, selection: Selection, width: int) -> None:
-        self._overview, self._selection, self._width = overview, selection, width
+        self._overview = overview
+        self._selection = selection
+        self._width = width
         self._rows = selection.rows(overview)
         self._position = selection.position(self._rows)
 
@@ -79,7 +81,8 @@ class Screen:
         return _line(_text(f" {overview.state} ", f"reverse {_TONES[overview.tone]}"), self._totals(_HEADER))
 
     def _totals(self, names: Iterable[str]) -> Text:
-        totals, gaps = self._overview.totals, self._overview.gaps
+        totals = self._overview.totals
+        gaps = self._overview.gaps
         return _line(
             *(_line(_text(f" {name}", "dim"), _text(totals[name] + "*" * (name in gaps))) for name in names)
         )
@@ -96,7 +99,8 @@ class Screen:
         return _line(_text(f"Key: {key}_", "bold"), _text(place if key else ""), _text("(Esc closes)", "dim"))
 
     def _summary(self, rows: list[NodeRow], selected: NodeRow | None, events: int) -> list[RenderableType]:
-        overview, shown = self._overview, None if selected is None else _NOTICES_SHOWN
+        overview = self._overview
+        shown = None if selected is None else _NOTICES_SHOWN
         notices = [
             *(_text(f"! {problem.summary}", "red") for problem in overview.problems),
             *(_text(f"! {caution.summary}", "yellow") for caution in overview.cautions),
@@ -117,7 +121,8 @@ class Screen:
         ]
 
     def _hot_lists(self) -> RenderableType:
-        overview, has_room = self._overview, self._width >= _NARROW
+        overview = self._overview
+        has_room = self._width >= _NARROW
         keys = _hot("Hot keys", overview.hot_keys, overview.keys_note, with_nodes=has_room)
         if not (overview.is_cluster and has_room):
             return keys
@@ -145,7 +150,8 @@ class Screen:
         return [_line(_text("slots", "dim"), owners), _line(_text("heat ", "dim"), _text(bars, "yellow"))]
 
     def _nodes(self, rows: list[NodeRow], selected: NodeRow | None) -> Table:
-        order, arrow = self._selection.sorted_by, "▲" if self._selection.is_reversed else "▼"
+        order = self._selection.sorted_by
+        arrow = "▲" if self._selection.is_reversed else "▼"
         columns = [each for each in COLUMNS if self._width >= each.min_screen_width or each is order]
         has_role = self._width >= _NARROW
         table = Table(box=None, expand=True, padding=(0, 1, 0, 0), pad_edge=False)

@@ -58,7 +58,8 @@ class Selection:
         if self.lookup is not None:
             self.lookup = _edit(self.lookup, key)
         elif key in _PAGES:
-            self.page, self.scroll = "overview" if self.page == _PAGES[key] else _PAGES[key], 0
+            self.page = "overview" if self.page == _PAGES[key] else _PAGES[key]
+            self.scroll = 0
             if key == "enter":
                 self._move(0, overview)  # stay with this node if the order changes
         elif key in ("down", "j", "up", "k"):

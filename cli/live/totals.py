@@ -51,7 +51,8 @@ def current_activities(survey: Survey) -> dict[Member, Activity]:
 
 def take_sample(survey: Survey, now: float) -> Sample:
     active = current_activities(survey)
-    everywhere, primaries = active.values(), [active[each] for each in survey.primaries if each in active]
+    everywhere = active.values()
+    primaries = [active[each] for each in survey.primaries if each in active]
     hits, misses = (
         sum(each.rate(name) for each in everywhere) for name in ("keyspace_hits", "keyspace_misses")
     )
@@ -90,10 +91,12 @@ def _greatest(counters: Iterable[Counter[str]]) -> str:
 
 def totals_of(survey: Survey, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
     """The totals as text, and what each of the partial ones leaves out."""
-    active, primaries = current_activities(survey), survey.primaries
+    active = current_activities(survey)
+    primaries = survey.primaries
     known = {member for member, reading in survey.live.items() if reading.has_info}
     running = [each for each in survey.members.values() if not has_exited(survey, each)]
-    totals, gaps = {"Nodes up": f"{len(survey.live)} of {len(survey.members)}"}, {}
+    totals = {"Nodes up": f"{len(survey.live)} of {len(survey.members)}"}
+    gaps = {}
     for name, value, text, wanted, counted in (
         ("Commands/s", sample.commands, rate, primaries, active),
         ("Keys", sample.keys, rate, primaries, known),

@@ -53,12 +53,14 @@ async def _fixed_page(response: Response) -> Response:
 
 def _json_page(monitor: Monitor, document: Callable[[], object]) -> Page:
     """The document is encoded once for each round, however many browsers ask."""
-    encoded_for, body = None, b""
+    encoded_for = None
+    body = b""
 
     async def page() -> Response:
         nonlocal encoded_for, body
         if encoded_for is not monitor.overview:
-            encoded_for, body = monitor.overview, json.dumps(document(), separators=(",", ":")).encode()
+            encoded_for = monitor.overview
+            body = json.dumps(document(), separators=(",", ":")).encode()
         return Response(body, content_type="application/json")
 
     return page

@@ -68,7 +68,8 @@ class MergedSlowLog:
         for member, reading in survey.live.items():
             for each in reading.slow_commands or ():
                 if (key := (each.time, member.id, each.id)) > oldest and key not in self._rows:
-                    command, client = escape(each.command), escape(each.client)
+                    command = escape(each.command)
+                    client = escape(each.client)
                     self._rows[key] = SlowRow(each.time, str(member), each.microseconds, command, client)
         self._rows = {key: self._rows[key] for key in nlargest(SLOW_COMMANDS_KEPT, self._rows)}
         return list(self._rows.values())

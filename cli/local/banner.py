@@ -149,7 +149,8 @@ class Banner:
         is_usual = is_alone and directory.name == str(FIRST_PORT)
         where = "" if is_usual else f" --dir {shlex.quote(str(directory))}"
         options = where + " --askpass" * self.has_password
-        steps, directives = [], ""
+        steps = []
+        directives = ""
         if values.get("cluster-durable-replicas", "0") == "0":
             if cluster.replicas < REPLICAS_WITH_SPARE:
                 steps.append(f"shoal scale{options} --replicas {REPLICAS_WITH_SPARE}")

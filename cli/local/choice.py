@@ -68,7 +68,8 @@ class UpRequest:
         if self.standalone:
             return 1, 0
         if recorded is not None:
-            primaries, replicas = recorded.primaries, recorded.replicas
+            primaries = recorded.primaries
+            replicas = recorded.replicas
         else:
             primaries = DEFAULT_PRIMARIES
             replicas = REPLICAS_WITH_SPARE if self.durable or self.single_shard else DEFAULT_REPLICAS
@@ -135,7 +136,8 @@ def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
 
 
 def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalCluster) -> None:
-    holds, address = f"{recorded.directory} holds", recorded.addresses[0]
+    holds = f"{recorded.directory} holds"
+    address = recorded.addresses[0]
     anew = advice_for_new(Path(recorded.directory))
     needs_cluster = (
         request.single_shard or request.durable or request.plain or request.node_timeout is not None

@@ -61,7 +61,8 @@ def delete_certificates(directory: Path) -> Path:
 
 def delete_node(home: Path, cluster: LocalCluster, *, kept: Collection[str] = ()) -> None:
     """Delete the files of one node except the `kept` ones, and its folder if that holds no others."""
-    files, folders = [], []
+    files = []
+    folders = []
     if cluster.owns_folders:
         storage = Storage.of(home, cluster.directives, cluster.include_folder)
         files = [path for path in _node_files(home, storage) if _is_inside(path, home)]
@@ -89,7 +90,8 @@ def _aof_folders(storage: Storage) -> list[Path]:
 
 
 def _node_files(home: Path, storage: Storage) -> list[Path]:
-    nodes, aof = escape(storage.nodes_file.name), escape(storage.aof_name)
+    nodes = escape(storage.nodes_file.name)
+    aof = escape(storage.aof_name)
     endings = ("reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")
     beside = (*_TEMPORARY, *(f"{nodes}.{ending}" for ending in endings))
     in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))

@@ -47,7 +47,8 @@ def _locate(directive: str, name: str, home: Path) -> str:
 
 def choose_include_folder(cluster: LocalCluster, directives: Sequence[str]) -> str:
     """The `include_folder` for a start of `cluster` with these directives."""
-    before, now = _includes(cluster.directives if cluster.formed else ()), _includes(directives)
+    before = _includes(cluster.directives if cluster.formed else ())
+    now = _includes(directives)
     if before and (before == now or not cluster.include_folder):
         return cluster.include_folder
     return str(Path.cwd()) if now else ""

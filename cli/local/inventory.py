@@ -80,7 +80,8 @@ def take_inventory() -> Inventory:
     """List the servers by port. This also drops the entries of the index that describe nothing any more."""
     # The index is written after a record. So a record that is read later has all processes of its entry.
     index = read_index()
-    found, origins = Inventory(), {}
+    found = Inventory()
+    origins = {}
     for folder in _default_folders():
         origins[_real(folder)] = (folder, folder)
     for entry in index.values():

@@ -38,7 +38,8 @@ class LogFile:
     """One file of a node. Each read continues where the last one ended."""
 
     def __init__(self, port: int, path: Path) -> None:
-        self._port, self._path = port, path
+        self._port = port
+        self._path = path
         self._inode = self._offset = 0
 
     def read(self, last: int | None = None) -> list[LogLine]:
@@ -48,7 +49,8 @@ class LogFile:
         with suppress(FileNotFoundError), self._path.open("rb") as file:
             status = os.fstat(file.fileno())
             if status.st_ino != self._inode or status.st_size < self._offset:  # it was rotated or emptied
-                self._inode, self._offset = status.st_ino, 0
+                self._inode = status.st_ino
+                self._offset = 0
             start = self._offset if last is None else _start_of_last(file, status.st_size, last)
             file.seek(start)
             data = file.read()
@@ -85,7 +87,8 @@ def merged(files: Iterable[LogFile], last: int | None = None) -> list[LogLine]:
 
 def _start_of_last(file: BinaryIO, size: int, count: int) -> int:
     """An offset before the last `count` complete lines. The log of a node can be very long."""
-    start, ends = size, 0
+    start = size
+    ends = 0
     while start and ends <= count:
         length = min(start, _BLOCK_BYTES)
         start = file.seek(start - length)

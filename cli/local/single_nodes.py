@@ -75,7 +75,8 @@ async def start_node(
 async def start_new_node(directory: Path, address: Address, seed_port: int, credentials: Credentials) -> None:
     """Record and start a node that is configured like the seed. A node that was removed is used again."""
     with locked(directory):
-        cluster, port = require_state(directory), address.port
+        cluster = require_state(directory)
+        port = address.port
         require_growable(cluster)
         if not cluster.process_of(seed_port).is_alive():
             raise CliError(f"the cluster in {directory} has no running node on port {seed_port}")

@@ -64,7 +64,8 @@ def has_refused_to_exit(home: Path) -> bool:
 
 def explain_unsaved(directory: Path, unsaved: dict[int, ProcessIdentity]) -> CliError:
     """The error for a result of `find_unsaved`."""
-    pids, port = ", ".join(str(process.pid) for process in unsaved.values()), min(unsaved)
+    pids = ", ".join(str(process.pid) for process in unsaved.values())
+    port = min(unsaved)
     cure = "give its folder the old name" if was_renamed(directory) else "remove the cause"
     return CliError(
         f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "

@@ -106,7 +106,8 @@ class Arrivals:
         evictions = await self._all_evictions()
         for _ in range(_COUNTS):
             found = await self._look_up_all()
-            earlier, evictions = evictions, await self._all_evictions()
+            earlier = evictions
+            evictions = await self._all_evictions()
             if evictions == earlier:
                 break
         tally = Tally(evicted=sum(filter(None, evictions.values())))
@@ -160,7 +161,8 @@ def print_result(printer: Printer, text: str) -> None:
 
 async def _wait_for_room(node: Client) -> None:
     """The last write may leave a node above its limit. It then evicts in the background, a little later."""
-    least, idle_polls = inf, 0
+    least = inf
+    idle_polls = 0
     with suppress(ReplyError):  # it refuses INFO
         while idle_polls < _IDLE_POLLS:
             memory = await read_memory(node)

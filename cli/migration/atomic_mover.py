@@ -21,7 +21,8 @@ from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.migrations import Dialect, Migration, find_dialect, read_migrations
 from shoal.cluster.slot_sets import bits_of, ranges_of
 
-_FIRST_POLL_SECONDS, _MAX_POLL_SECONDS = 0.005, 0.2
+_FIRST_POLL_SECONDS = 0.005
+_MAX_POLL_SECONDS = 0.2
 _CANCEL_TIMEOUT = 5.0
 _REFUSALS = ("handshake", "AUTH", "Failed to process", "SETSLOT", "not in sync")
 _TRANSIENT = ("Connection lost", "connect", "failover", "Timed out", "no longer owned")
@@ -51,14 +52,18 @@ class AtomicMover:
         progress: ProgressDisplay,
         timeout: float,
     ) -> None:
-        self._route, self._dialect, self._credentials = route, dialect, credentials
-        self._progress, self._timeout = progress, timeout
+        self._route = route
+        self._dialect = dialect
+        self._credentials = credentials
+        self._progress = progress
+        self._timeout = timeout
         self._driver = route.source if dialect is Dialect.VALKEY else route.target
         self._where = f"{route.source.address} to {route.target.address}"
 
     async def wait_until_idle(self, slots: Sequence[int]) -> None:
         """Wait until neither node has a migration of these slots, not even from another tool."""
-        bits, started = bits_of(slots), trio.current_time()
+        bits = bits_of(slots)
+        started = trio.current_time()
         for node in (self._route.source, self._route.target):
             while any(
                 each.is_running and each.slots & bits for each in await read_migrations(node, self._dialect)
@@ -106,7 +111,8 @@ class AtomicMover:
             if migration.has_succeeded and not migration.copied_bytes:
                 migration = replace(migration, copied_keys=expected_keys)
             self._progress.keys(migration.copied_keys - keys, migration.copied_bytes - size)
-            keys, size = migration.copied_keys, migration.copied_bytes
+            keys = migration.copied_keys
+            size = migration.copied_bytes
             if migration.has_succeeded:
                 return migration
             if not migration.is_running:

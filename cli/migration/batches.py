@@ -45,7 +45,8 @@ def group_slots(
     for slot, count in zip(slots, counts, strict=True):
         if group and (len(group) >= max_slots or keys + count > max_keys):
             yield group
-            group, keys = [], 0
+            group = []
+            keys = 0
         group.append(slot)
         keys += count
     if group:

@@ -92,7 +92,8 @@ class KeyMover:
         held: dict[int, int] = {}
         for slot, names, total in zip(slots, replies[::2], replies[1::2], strict=True):
             held[slot] = self._record_keys(waiting, slot, names, total)
-        before, refused = sum(held.values()), dict[int, ReplyError]()
+        before = sum(held.values())
+        refused = dict[int, ReplyError]()
         guard = StuckGuard(route)
         while waiting:
             batch = list(take_keys(waiting, self._batch.keys))

@@ -15,7 +15,8 @@ def module_digest(payload: bytes) -> str | None:
 
     The hash ignores the compression, which differs between releases and builds.
     """
-    source, digest = RdbSource(payload), sha256()
+    source = RdbSource(payload)
+    digest = sha256()
     try:
         if source.byte() != MODULE:
             return None

@@ -101,7 +101,8 @@ class SlotGuard:
         source = next(line for line in view if line.is_myself)
         if not source.is_primary:
             raise UnavailableError(f"{route.source.address} has become a replica")
-        owned, marks = source.slot_bits, dict(source.migrating)
+        owned = source.slot_bits
+        marks = dict(source.migrating)
 
         def is_ours(slot: int) -> bool:
             before = self._marks_before.get((route.source_id, slot))

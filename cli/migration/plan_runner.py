@@ -57,7 +57,8 @@ async def move_slots(
     lost = runner.taken_by_others(moves)
     if lost:
         _report_taken(cluster.view, lost, printer)
-    slots, keys = count(runner.slots_moved, "slot"), count(runner.keys_moved, "key")
+    slots = count(runner.slots_moved, "slot")
+    keys = count(runner.keys_moved, "key")
     printer.ok(f"Moved {slots} with {keys} in {seconds:.1f} s.")
     return {
         "moved_slots": runner.slots_moved,

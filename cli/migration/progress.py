@@ -33,7 +33,8 @@ class PlainProgress:
     """Prints a line for each group of slots moved, and the progress within a group that takes long."""
 
     def __init__(self, printer: Printer, verb: str) -> None:
-        self._printer, self._verb = printer, verb
+        self._printer = printer
+        self._verb = verb
         self._started = self._printed = time.monotonic()
         self._keys = self._all_keys = self._bytes = 0
 
@@ -85,7 +86,8 @@ class BarProgress:
         from rich.progress import Progress as RichProgress
         from rich.table import Column
 
-        self._all_slots, self._all_keys = slots, keys
+        self._all_slots = slots
+        self._all_keys = keys
         self._started = time.monotonic()
         self._bar = RichProgress(
             BarColumn(bar_width=None),  # it takes the rest of the line

@@ -50,7 +50,8 @@ class Room:
 
     def __init__(self, cluster: Cluster, *, replace: bool, may_write: bool = True) -> None:
         self._cluster = cluster
-        self._replace, self._may_write = replace, may_write
+        self._replace = replace
+        self._may_write = may_write
         self._owners = cluster.key_owners()
         self._limited: dict[str, Memory] = {}
         self._needed = Counter[str]()
@@ -92,7 +93,8 @@ class Room:
                 load.replaced += old_size
 
     async def _size_on(self, owner: str, source: Client, load: _Load) -> int:
-        target, memory = self._cluster.connection(owner), self._limited[owner]
+        target = self._cluster.connection(owner)
+        memory = self._limited[owner]
         can_sample = self._may_write and memory.limit - memory.used >= _ROOM_FOR_SAMPLES
         if not can_sample or await _kind(source) == await _kind(target):
             return load.sizes.total()
@@ -101,7 +103,8 @@ class Room:
             here = there = 0
             for key, sample_size in load.samples[size_class].items():
                 if measured := await self._try_on(owner, source, key):
-                    here, there = here + sample_size, there + measured
+                    here = here + sample_size
+                    there = there + measured
             total += size * there // here if here else size
         return total
 

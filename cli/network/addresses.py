@@ -114,7 +114,8 @@ def _parse_url(text: str) -> Seeds:
     if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not is_host(parts.hostname or ""):
         raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
     user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
-    query, tls = parse_qsl(parts.query), parts.scheme in _TLS_SCHEMES
+    query = parse_qsl(parts.query)
+    tls = parts.scheme in _TLS_SCHEMES
     numbers = [value for name, value in (("db", parts.path.strip("/")), *query) if name == "db" and value]
     for number in numbers:
         if not re.fullmatch(r"[0-9]{1,9}", number):

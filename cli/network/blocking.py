@@ -199,7 +199,8 @@ class BlockingClient:
             return common
         if not line:
             raise ConnectionError("the server closed it")
-        kind, rest = chr(line[0]), line[1:-2]
+        kind = chr(line[0])
+        rest = line[1:-2]
         if kind not in "+-:,(#_$=!*~>%|" or not line.endswith(b"\r\n") or depth > _MAX_DEPTH:
             raise ValueError(f"{line[:16]!r} is not a valid reply")
         if kind in "+-:,(#_":

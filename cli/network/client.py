@@ -124,7 +124,8 @@ class Client:
                 why = "".join(f": {last}" for last in self._ready[-1:] if isinstance(last, ReplyError))
                 raise ConnectionLostError(f"{self.address} closed the connection{why}")
             self._ready += self._parser.feed(bytes(data))
-        replies, self._ready = self._ready[:count], self._ready[count:]
+        replies = self._ready[:count]
+        self._ready = self._ready[count:]
         return replies
 
     def raw_stream(self) -> trio.abc.Stream:

@@ -98,7 +98,8 @@ class ReplyParser:
         line = self._line()
         if line is None:
             return _INCOMPLETE
-        kind, rest = line[:1], line[1:]
+        kind = line[:1]
+        rest = line[1:]
         if kind == b"+":
             return rest
         if kind == b"-":

@@ -108,7 +108,8 @@ async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
 
 
 async def receive_chunks(link: Client, received: bytes) -> AsyncGenerator[bytes]:
-    stream, address = link.raw_stream(), link.address
+    stream = link.raw_stream()
+    address = link.address
     header, data = await _receive_header(stream, address, received)
     if header.startswith(b"$EOF:") and len(header) == len(b"$EOF:") + _MARK_LENGTH:
         mark = header.removeprefix(b"$EOF:")

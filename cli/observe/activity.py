@@ -50,7 +50,8 @@ def parse_counts(fields: Mapping[str, str], histograms: Reply) -> Counts:
     for name, value in fields.items():
         kind, _, subject = name.partition("_")
         if kind == "cmdstat" and (found := _COMMAND_COUNTS.match(value)):
-            counts.calls[subject], counts.microseconds[subject] = int(found[1]), int(found[2])
+            counts.calls[subject] = int(found[1])
+            counts.microseconds[subject] = int(found[2])
         elif kind == "errorstat":
             counts.errors[subject] = int(as_number(value.removeprefix("count=")))
     counts.durations = _parse_histograms(histograms) or None
@@ -61,9 +62,11 @@ def _parse_histograms(reply: Reply) -> Counter[tuple[str, int]]:
     durations: Counter[tuple[str, int]] = Counter()
     for name, entry in as_map(reply).items():
         numbers = [int(as_number(each)) for each in as_list(as_map(entry).get(b"histogram_usec"))]
-        command, faster = as_text(name), 0
+        command = as_text(name)
+        faster = 0
         for bound, calls in zip(numbers[::2], numbers[1::2], strict=False):
-            durations[command, bound], faster = calls - faster, calls
+            durations[command, bound] = calls - faster
+            faster = calls
     return durations
 
 
@@ -74,7 +77,8 @@ def difference(before: Counts, after: Counts, own: Counts) -> Counts | None:
     own_calls: Counter[str] = Counter()
     for name, count in own.calls.items():
         own_calls[name if name in after.calls else name.partition("|")[0]] += count
-    all_calls, times = after.calls - before.calls, after.microseconds - before.microseconds
+    all_calls = after.calls - before.calls
+    times = after.microseconds - before.microseconds
     calls = Counter(
         {name: count for name, count in (all_calls - own_calls).items() if name not in _REPLICATION}
     )
@@ -86,7 +90,8 @@ def difference(before: Counts, after: Counts, own: Counts) -> Counts | None:
     )
     if before.durations is not None and after.durations is not None:
         # A histogram does not say whose calls are in which bucket, so the tool's commands go entirely.
-        hidden, new = own_calls.keys() | _REPLICATION, after.durations - before.durations
+        hidden = own_calls.keys() | _REPLICATION
+        new = after.durations - before.durations
         counts.durations = Counter({key: count for key, count in new.items() if key[0] not in hidden})
     return counts
 

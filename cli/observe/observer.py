@@ -44,8 +44,11 @@ class Observer:
         local: Collection[Address],
     ) -> None:
         self.timeline = Timeline()
-        self._seed, self._credentials, self._nursery = seed, credentials, nursery
-        self._with_traffic, self._local = with_traffic, local
+        self._seed = seed
+        self._credentials = credentials
+        self._nursery = nursery
+        self._with_traffic = with_traffic
+        self._local = local
         self._endpoints = Endpoints(seed)
         self._standalone = StandaloneNodes(seed)
         self._probes: dict[Address, Probe] = {}
@@ -77,7 +80,8 @@ class Observer:
     async def _update(self, patience: float) -> None:
         """Read the addresses that are new, and collect the events."""
         for _ in range(_HOPS):
-            members, live = self.survey.members.values(), self.survey.live.values()
+            members = self.survey.members.values()
+            live = self.survey.live.values()
             working = [reading.node.address for reading in live] or [self._seed]
             announced = [
                 address for member in members if member.line.is_addressable for address in member.probed

@@ -27,10 +27,14 @@ class Probe:
         self.hangs = False
         """Whether the last attempt took long to fail. It is not worth waiting for the next."""
         self.scope = trio.CancelScope()
-        self._address, self._credentials, self._with_traffic = address, credentials, with_traffic
+        self._address = address
+        self._credentials = credentials
+        self._with_traffic = with_traffic
         self._is_seed = is_seed
-        self._requested, self._done = trio.Event(), trio.Event()
-        self._requested_at, self._rounds_missed = 0.0, 0
+        self._requested = trio.Event()
+        self._done = trio.Event()
+        self._requested_at = 0.0
+        self._rounds_missed = 0
 
     @property
     def is_late(self) -> bool:
@@ -43,7 +47,8 @@ class Probe:
         if self._requested.is_set():
             self._rounds_missed += 1
         else:
-            self._requested_at, self._rounds_missed = trio.current_time(), 0
+            self._requested_at = trio.current_time()
+            self._rounds_missed = 0
             self._requested.set()
         return self._done
 
@@ -67,7 +72,9 @@ class Probe:
             await trio.aclose_forcefully(link.raw_stream())
 
     def _finish(self, result: Reading | CliError) -> None:
-        self.result, self.age = result, self._rounds_missed
+        self.result = result
+        self.age = self._rounds_missed
         self.hangs = isinstance(result, CliError) and trio.current_time() - self._requested_at > _HANG_SECONDS
         self._done.set()
-        self._requested, self._done = trio.Event(), trio.Event()
+        self._requested = trio.Event()
+        self._done = trio.Event()

@@ -47,10 +47,13 @@ class Reader:
 
     def __init__(self, link: Client, with_traffic: bool, *, is_seed: bool = False) -> None:
         self._is_seed = is_seed
-        self._address, self._with_traffic = link.address, with_traffic
+        self._address = link.address
+        self._with_traffic = with_traffic
         self._requests = Requests(link)
         self._ask = self._requests.ask
-        self._slots, self._keys, self._slow_log = SlotMeter(self._ask), KeyMeter(), SlowLog(self._ask)
+        self._slots = SlotMeter(self._ask)
+        self._keys = KeyMeter()
+        self._slow_log = SlowLog(self._ask)
         self._settings: dict[str, str] = {}
         self._settings_read_at = -inf
         self._started: float | None = None
@@ -62,7 +65,8 @@ class Reader:
         if trio.current_time() - self._settings_read_at >= SETTINGS_SECONDS:
             await self._read_settings()
         own = self._requests.take_counts()  # INFO comes next, so its counters include exactly these
-        reading, last = await self._read_state(), self._last
+        reading = await self._read_state()
+        last = self._last
         self._last = reading
         if last is not None:
             counts = difference(last.counts, reading.counts, own) if last.counts.calls else None
@@ -110,7 +114,8 @@ class Reader:
         fields = self._settings | _parse_fields([info])
         if is_cluster:
             keys = sum(keys_by_database(fields).values())
-            view, state = tuple(parse_cluster_nodes(text_of(needed))), _parse_fields([others[1]])
+            view = tuple(parse_cluster_nodes(text_of(needed)))
+            state = _parse_fields([others[1]])
             myself = next(line for line in view if line.is_myself)
             node = LiveNode(myself, self._address, keys, view, state, other_databases(fields))
         else:
@@ -137,7 +142,8 @@ class Reader:
         # An election takes less time than a slow reply. A plausible clock orders its events more exactly.
         for event in parse_events(reply, min(max(_parse_time(clock), sent), time.time())):
             self._events.pop(event.id, None)
-            self._events[event.id], self._cursor = event, event.cursor
+            self._events[event.id] = event
+            self._cursor = event.cursor
         self._events = dict(list(self._events.items())[-CAPACITY:])
         return list(self._events.values())
 

@@ -21,7 +21,8 @@ class Requests:
     def __init__(self, link: Client) -> None:
         self.titles: set[str] = set()
         """Those of all commands so far."""
-        self._link, self._own = link, Counts()
+        self._link = link
+        self._own = Counts()
         self._refusals: dict[str, tuple[float, ReplyError]] = {}
         """By title, when a command was refused, and how."""
 
@@ -39,7 +40,8 @@ class Requests:
 
     def take_counts(self) -> Counts:
         """What the requests have added to the node's counters since the last call."""
-        own, self._own = self._own, Counts()
+        own = self._own
+        self._own = Counts()
         return own
 
     async def ask(self, command: Command) -> Reply:

@@ -48,7 +48,8 @@ class SlowLog:
             entries = parse_slow_log(await self._ask(("SLOWLOG", "GET", min(missing + 1, MAX_ENTRIES))))
         if new := [entry for entry in entries if entry.id > self._last_id]:
             foreign = [entry for entry in new if " ".join(entry.command.split()[:2]) not in own]
-            self._last_id, self._entries = new[0].id, [*foreign, *self._entries][:MAX_ENTRIES]
+            self._last_id = new[0].id
+            self._entries = [*foreign, *self._entries][:MAX_ENTRIES]
         return self._entries
 
 

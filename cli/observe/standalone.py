@@ -21,7 +21,8 @@ FORGET_SECONDS = 600
 
 def standalone_notes(before: Member, after: Member) -> Iterator[Note]:
     """What has changed for a standalone server from one round to the next."""
-    node, primary = after.id, after.line.primary_id
+    node = after.id
+    primary = after.line.primary_id
     if before.reading is not None and after.reading is None:
         yield Note(Kind.FAIL, node, f"{node} stopped answering")
     elif before.failure is not None and after.reading is not None:
@@ -61,7 +62,8 @@ class StandaloneNodes:
         self._forget(now)
         members = []
         for address, line in self._lines.items():
-            member, result = Member(line, address, readings.get(address)), results.get(address)
+            member = Member(line, address, readings.get(address))
+            result = results.get(address)
             member.is_linked = address in linked
             if member.reading is None:
                 member.failure = (

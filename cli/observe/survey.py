@@ -68,7 +68,9 @@ class Survey:
     """
 
     def __init__(self, root: Reading, members: Sequence[Member], age: int) -> None:
-        self.root, self.is_cluster, self.age = root, root.is_cluster, age
+        self.root = root
+        self.is_cluster = root.is_cluster
+        self.age = age
         self.uncovered = ALL_SLOTS if self.is_cluster else 0
         for member in sorted(members, key=lambda each: (-each.line.config_epoch, each.reading is None)):
             member.slots = member.line.slot_bits & self.uncovered
@@ -175,7 +177,8 @@ def _find_member(
     if not isinstance(there, Reading):
         member.failure = there
     elif there.node.id == line.id:
-        member.reading, member.line = there, there.node.line
+        member.reading = there
+        member.line = there.node.line
     else:
         member.stranger = there.node.id
     return member

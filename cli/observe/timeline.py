@@ -40,13 +40,15 @@ class Timeline:
             return
         event = min(matches, key=lambda event: (witness not in event.witnesses, abs(event.time - seen.first)))
         if witness not in event.witnesses:
-            event.witnesses[witness], event.time = seen.id, min(event.time, seen.first)
+            event.witnesses[witness] = seen.id
+            event.time = min(event.time, seen.first)
         text = max(event.note.text, seen.note.text, key=len)
         event.note = event.note._replace(text=text, slots=event.note.slots | seen.note.slots)
 
     def _trim(self) -> None:
         if len(self._events) > 2 * CAPACITY:
-            self._events, self._by_subject = self.events[-CAPACITY:], {}
+            self._events = self.events[-CAPACITY:]
+            self._by_subject = {}
             for event in self._events:
                 self._by_subject.setdefault(_subject(event.note), []).append(event)
 

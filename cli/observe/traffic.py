@@ -133,7 +133,8 @@ class SlotMeter:
             if then is not None and now > then:
                 self._rates[slot] = (total - before) / (now - then)
         if is_complete:
-            self._totals, self._complete_at = {}, now
+            self._totals = {}
+            self._complete_at = now
         self._totals |= {slot: (total, now) for slot, total in totals.items()}
         is_owned = f"{owned:0{SLOT_COUNT}b}"[::-1]
         return {slot: rate for slot, rate in self._rates.items() if rate > 0 and is_owned[slot] == "1"}

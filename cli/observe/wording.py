@@ -91,7 +91,8 @@ class EventRow:
 
 
 def describe_event(event: Event, survey: Survey) -> EventRow:
-    note, seen_by = event.note, sorted(map(survey.with_names, event.witnesses))
+    note = event.note
+    seen_by = sorted(map(survey.with_names, event.witnesses))
     is_own = all(map(note.text.startswith, event.witnesses))
     is_common = len(seen_by) >= majority(len(survey.live))
     return EventRow(

@@ -88,7 +88,8 @@ class Copier:
             raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {cure}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:
-        own, wanted = self.own.directives, self.model.directives
+        own = self.own.directives
+        wanted = self.model.directives
         if own is None or wanted is None:
             self._warn_unread("directives")
             return
@@ -114,13 +115,17 @@ class Copier:
         The user of `link` changes last, because it may lose its permissions. If the tool will need another
         one, that must work before. So an interruption or a refusal never locks the tool out.
         """
-        own, wanted = self.own.users, self.model.users
+        own = self.own.users
+        wanted = self.model.users
         if own is None or wanted is None:
             self._warn_unread("users")
             return
-        current, kept = _user_name(login), []
+        current = _user_name(login)
+        kept = []
         for name in sorted(own.keys() | wanted.keys(), key=lambda name: (name == current, name)):
-            old, new, subject = own.get(name), wanted.get(name), f"user {text_of(name)}"
+            old = own.get(name)
+            new = wanted.get(name)
+            subject = f"user {text_of(name)}"
             if old and new and old.meaning(catalog) == new.meaning(catalog):
                 continue
             if old and self.keeps_choices and not self._is_unconfigured(old, wanted):

@@ -67,7 +67,8 @@ async def pass_on_settings(
     links = {each.id: cluster.connection(each.id) for each in cluster.view.nodes if each.id != node.id}
     members = await compare([each for each in cluster.view.nodes if each.id in links], links)
     source = primary or most_typical_primary(members)
-    own, model = await read_settings(new.link), members.settings[source.id]
+    own = await read_settings(new.link)
+    model = members.settings[source.id]
     printer.step(
         f"Copy the {'functions' if only_functions else 'settings'} of {model.address} to {own.address}"
     )

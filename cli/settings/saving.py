@@ -44,7 +44,8 @@ async def save_settings(
     is_here = is_own or ip_address(link.peer_ip).is_loopback
     keeps_permissions = is_here and "shoal_version" in info
     has_hashes = any(user.hashes for user in now.users.values())
-    acl_file, config_file = now.value("aclfile"), info.get("config_file", "")
+    acl_file = now.value("aclfile")
+    config_file = info.get("config_file", "")
     problems = []
     if acl_file and "users" in changed:
         path = os.fsdecode(os.path.join(now.value("dir"), acl_file))

@@ -60,10 +60,13 @@ def find_big_keys(
         progress = f"[{100 * sampled / total:05.2f}%]"
         for key, kind, size in _measure(client, keys, by_memory=by_memory):
             tally = tallies.setdefault(kind, _Tally("bytes" if by_memory else units.get(kind, "?")))
-            tally.keys, tally.size = tally.keys + 1, tally.size + size
-            sampled, name_bytes = sampled + 1, name_bytes + len(key)
+            tally.keys = tally.keys + 1
+            tally.size = tally.size + size
+            sampled = sampled + 1
+            name_bytes = name_bytes + len(key)
             if size > tally.biggest_size:
-                tally.biggest, tally.biggest_size = quote(key).decode(), size
+                tally.biggest = quote(key).decode()
+                tally.biggest_size = size
                 yield f"{progress} Biggest {kind:<6} found so far {tally.biggest} with {size} {tally.unit}"
         time.sleep(0 if number % _SCANS_PER_PAUSE else pause)
     yield from ("", "-------- summary -------", "", f"Sampled {sampled} keys in the keyspace!")
@@ -73,7 +76,8 @@ def find_big_keys(
             yield f"Biggest {kind:>6} found {tally.biggest} has {tally.biggest_size} {tally.unit}"
     yield ""
     for kind, tally in tallies.items():
-        share, average = 100 * tally.keys / max(sampled, 1), tally.size / max(tally.keys, 1)
+        share = 100 * tally.keys / max(sampled, 1)
+        average = tally.size / max(tally.keys, 1)
         amounts = f"{tally.keys} {kind}s with {tally.size} {tally.unit}"
         yield f"{amounts} ({share:05.2f}% of keys, avg size {average:.2f})"
 

@@ -252,11 +252,13 @@ class Session:
         if name == b"MULTI":
             self._is_in_transaction = True
         elif name == b"SELECT" and command[-1].isdigit():
-            self._database, self._has_chosen_database = int(command[-1]), True
+            self._database = int(command[-1])
+            self._has_chosen_database = True
         elif name in (b"AUTH", b"HELLO") and len(command) > 1:
             self._greetings[name] = command
         elif name == b"RESET":
-            self._database, self._greetings = 0, {}
+            self._database = 0
+            self._greetings = {}
 
 
 def _recorded_address(address: Address, local: LocalCluster) -> Address:
@@ -271,7 +273,8 @@ def _recorded_address(address: Address, local: LocalCluster) -> Address:
 
 def _is_stranger(client: BlockingClient, local: LocalCluster) -> bool:
     """Whether another server answers on a node's port. Redirects and new connections can lead there."""
-    address, directory = client.address, Path(local.directory)
+    address = client.address
+    directory = Path(local.directory)
     if not isinstance(address, Address) or address not in local.addresses:
         return False
     current = load_state(directory) or local  # the node may have been restarted since

@@ -20,7 +20,8 @@ PLAIN_DIRECTIVES = {
     "cluster-require-full-coverage": "no",
 }
 """What every node of a new cluster for plain clients gets, besides its port."""
-PLAIN_PORT, PLAIN_TLS_PORT = "cluster-plain-port", "cluster-plain-tls-port"
+PLAIN_PORT = "cluster-plain-port"
+PLAIN_TLS_PORT = "cluster-plain-tls-port"
 FIRST_DATABASE = 1
 """The one that an application gets unless it asks for another."""
 
@@ -46,7 +47,8 @@ def keys_by_home_slot(node: LiveNode) -> Counter[int]:
 def moving_databases(view: Topology, moves: Iterable[Move]) -> Iterator[str]:
     """A sentence for each database with keys that these moves take along."""
     for move in moves:
-        source, target = view.find(move.source), view.find(move.target)
+        source = view.find(move.source)
+        target = view.find(move.target)
         for number, slot in homes_among(view, move.slots).items():
             if keys := source.other_databases.get(number):
                 yield f"Database {number} ({count(keys, 'key')}) moves with slot {slot} to {target.address}."

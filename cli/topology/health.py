@@ -101,7 +101,8 @@ def _disagreements(view: Topology) -> list[str]:
     for node in view.nodes:
         if views[node.id] == common:
             continue
-        believed, differing = {line.id: line.slot_bits for line in node.view}, 0
+        believed = {line.id: line.slot_bits for line in node.view}
+        differing = 0
         for node_id in expected.keys() | believed.keys():
             differing |= expected.get(node_id, 0) ^ believed.get(node_id, 0)
         slot = next(slots_of(differing), 0)

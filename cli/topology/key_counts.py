@@ -43,7 +43,8 @@ async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) ->
 
     Otherwise the slots are sampled, and the whole databases divide the rest of the dataset by their keys.
     """
-    node, link = cluster.view.find(node_id), cluster.connection(node_id)
+    node = cluster.view.find(node_id)
+    link = cluster.connection(node_id)
     if (reported := await _reported_bytes(link, slots)) is not None:
         return reported
     whole = keys_by_home_slot(node)
@@ -77,7 +78,8 @@ async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | Non
 async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:
     """Estimate the memory of each slot from its key count and a sample of its keys."""
     counts = dict(zip(slots, await count_keys(node, slots), strict=True))
-    occupied, sizes = [slot for slot in slots if counts[slot]], dict.fromkeys(slots, 0)
+    occupied = [slot for slot in slots if counts[slot]]
+    sizes = dict.fromkeys(slots, 0)
     for start in range(0, len(occupied), _MEASURE_AT_ONCE):
         group = occupied[start : start + _MEASURE_AT_ONCE]
         listed = await node.call_many(

@@ -30,7 +30,8 @@ def plan_by_load(
     staying = [node for node in slots if weights[node]]
     routes: dict[tuple[str, str], list[int]] = {}
     for source in leaving + [node for node in staying if surplus[node] > 0]:
-        target, left = min(staying, key=surplus.__getitem__), len(slots[source])
+        target = min(staying, key=surplus.__getitem__)
+        left = len(slots[source])
         for slot in sorted(slots[source]):
             load = loads[slot]
             if load >= -2 * surplus[target]:  # staying with one target keeps ranges of slots together

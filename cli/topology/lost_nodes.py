@@ -34,7 +34,8 @@ def find_gaps(nodes: Sequence[LiveNode]) -> Gaps | None:
     A node that has begun to rejoin is no longer empty, and may not know all members yet.
     """
     member = min(nodes, key=lambda node: (-len(_known_ids(node)), str(node.address)))
-    known, given = _known_ids(member), {node.id for node in nodes}
+    known = _known_ids(member)
+    given = {node.id for node in nodes}
     newcomers = [node for node in nodes if node.id not in known]
     missing = [line for line in member.view if line.id in known - given]
     is_related = all(_is_empty(node) or _known_ids(node) & known for node in newcomers)

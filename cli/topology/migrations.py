@@ -109,7 +109,8 @@ async def wait_for_migrations(cluster: Cluster, printer: Printer, timeout: float
         deadline = trio.current_time() + timeout
         while running and trio.current_time() < deadline:
             await trio.sleep(_POLL_SECONDS)
-            copied, running = _copied_bytes(running), await running_migrations(cluster)
+            copied = _copied_bytes(running)
+            running = await running_migrations(cluster)
             if _copied_bytes(running) != copied:
                 deadline = trio.current_time() + timeout
         await cluster.load()

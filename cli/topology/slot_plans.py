@@ -70,7 +70,8 @@ def plan_cluster(
     places = {address: _Place(zones.get(address, host), host) for address, host in hosts.items()}
     by_host = _interleave(addresses, lambda address: places[address].host)
     interleaved = _interleave(by_host, lambda address: places[address].zone)
-    primaries, spare = interleaved[:primary_count], interleaved[primary_count:]
+    primaries = interleaved[:primary_count]
+    spare = interleaved[primary_count:]
     replicas = _place_replicas(primaries, spare, places)
     return [
         Shard(primary, *bounds, tuple(replicas[index]), hosts)

@@ -69,7 +69,8 @@ class _SlotClient:
 
     async def _follow_redirects(self, request: KeyRequest) -> bool:
         """Return whether a node acknowledged the request."""
-        node, code = self._owner, ""
+        node = self._owner
+        code = ""
         for _ in range(_MAX_ATTEMPTS):
             try:
                 operation = await self._send(request, node, is_asking=code == "ASK")
@@ -77,7 +78,8 @@ class _SlotClient:
                 if (link := self._links.pop(node, None)) is not None:
                     await link.aclose()
                 return False
-            code, port = operation.error.partition(" ")[0], operation.error.rpartition(":")[2]
+            code = operation.error.partition(" ")[0]
+            port = operation.error.rpartition(":")[2]
             if code not in REDIRECTS or not port.isdecimal() or self._testbed.settings.plain:
                 return operation.outcome is Outcome.ACKNOWLEDGED
             node = self._testbed.by_port.get(int(port), node)

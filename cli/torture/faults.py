@@ -79,7 +79,8 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
     outbound = [(node.source_ip, peer.source_ip) for peer in peers]
     inbound = [(peer.source_ip, node.source_ip) for peer in peers]
     if fault.kind is FaultKind.CUT:
-        arrow, directions = "<->", outbound + inbound
+        arrow = "<->"
+        directions = outbound + inbound
     else:
         arrow, directions = ("->", outbound) if fault.is_outbound else ("<-", inbound)
     return Injection(f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds))
@@ -90,13 +91,17 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
         raise CliError(f"{primary.name} has lost its replicas to other shards")
     chosen = replicas.pop(fault.choice % len(replicas))
     if fault.kind is FaultKind.LAGGING_REPLICA:
-        description, inject = f"kill primary {primary.name} while {chosen.name} lags", lagging_replica
+        description = f"kill primary {primary.name} while {chosen.name} lags"
+        inject = lagging_replica
     elif fault.kind is FaultKind.STALE_REPLICA:
-        description, inject = f"stale replica {chosen.name}, pause {primary.name}", stale_replica
+        description = f"stale replica {chosen.name}, pause {primary.name}"
+        inject = stale_replica
     elif fault.kind is FaultKind.EMPTY_REPLICA:
-        description, inject = f"empty replica {chosen.name}, pause {primary.name}", empty_replica
+        description = f"empty replica {chosen.name}, pause {primary.name}"
+        inject = empty_replica
     else:
-        description, inject = f"empty primary {primary.name}, pause its replicas", empty_primary
+        description = f"empty primary {primary.name}, pause its replicas"
+        inject = empty_primary
     seconds = max(fault.seconds, _ELECTION_TIMEOUTS * testbed.settings.node_timeout_ms / 1000)
 
     async def inject_when_ready() -> None:
@@ -110,7 +115,8 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
 def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
     if not replicas:
         raise CliError(f"{primary.name} has lost its replicas to other shards")
-    replica, is_slow = replicas[fault.choice % len(replicas)], fault.kind is FaultKind.SLOW_SYNC
+    replica = replicas[fault.choice % len(replicas)]
+    is_slow = fault.kind is FaultKind.SLOW_SYNC
 
     async def inject() -> None:
         await testbed.kill(replica)
@@ -128,7 +134,8 @@ def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: 
 
 def _prepare_layout(testbed: Testbed, fault: Fault) -> Injection:
     others = [each for each in testbed.settings.layouts if each.shards != testbed.layout.shards]
-    layout, node = others[fault.choice % len(others)], testbed.nodes[fault.choice % len(testbed.nodes)]
+    layout = others[fault.choice % len(others)]
+    node = testbed.nodes[fault.choice % len(testbed.nodes)]
 
     async def inject() -> None:
         async with connected(node.address, NO_LOGIN) as link:

@@ -33,7 +33,8 @@ class FullNodes:
     """`view` is the last healthy view of the cluster. During a fault, writes go to the owners in it."""
 
     def __init__(self, testbed: Testbed, view: Topology, seed: int) -> None:
-        self._testbed, self.view = testbed, view
+        self._testbed = testbed
+        self.view = view
         self._filler = Filler(Random(seed), FILLER_BYTES)
         moving = {key_slot(tag) + offset for tag in testbed.settings.tags for offset in range(RESHARD_SLOTS)}
         self._resident_tags = [tag for tag in spread_tags(_RESIDENT_TAGS) if key_slot(tag) not in moving]

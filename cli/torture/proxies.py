@@ -74,7 +74,8 @@ class Network:
     ) -> None:
         with caller, trio.socket.socket() as node, suppress(OSError):
             await node.connect((LOCAL_HOST, node_port))
-            near, far = trio.SocketStream(caller), trio.SocketStream(node)
+            near = trio.SocketStream(caller)
+            far = trio.SocketStream(node)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._forward, near, far, (caller_ip, node_ip), nursery.cancel_scope)
                 nursery.start_soon(self._forward, far, near, (node_ip, caller_ip), nursery.cancel_scope)

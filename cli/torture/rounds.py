@@ -111,7 +111,8 @@ async def _counting_evictions(
     if full_nodes is None:
         yield
         return
-    written, operations = full_nodes.written_keys, len(result.history.operations)
+    written = full_nodes.written_keys
+    operations = len(result.history.operations)
     evicted = await full_nodes.count_evicted()
     moved = await full_nodes.count_keys(fault.slot) if fault.kind is FaultKind.RESHARD else 0
     yield
