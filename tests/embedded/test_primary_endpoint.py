@@ -13,7 +13,7 @@ from shoal.cli.embedded.group import reset_between_tests
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient
-from shoal.node.server.cluster.single_shard.command_check import READONLY_PATIENCE_MS
+from shoal.node.server.cluster.single_shard.command_check import READONLY_GRACE_MS
 from tests.patience import DEADLINE_SECONDS, attempts
 
 pytestmark = pytest.mark.processes
@@ -52,7 +52,7 @@ def test_after_a_failover_old_connections_stay_with_a_replica(shard, connect) ->
         waiter.receive().checked()
     with pytest.raises(CliError, match="READONLY"):
         writer.call("SET", "a", 2)
-    writer.call("XREAD", "BLOCK", READONLY_PATIENCE_MS, "STREAMS", "nothing", "$")
+    writer.call("XREAD", "BLOCK", READONLY_GRACE_MS, "STREAMS", "nothing", "$")
     with pytest.raises(CliError, match="READONLY"):  # a client of the node's own port would now get MOVED
         writer.call("SET", "a", 2)
     assert writer.call("GET", "a").data == b"1"

@@ -91,7 +91,8 @@ class KeyCounts:
     """The state machine's view of the dataset."""
 
     def __init__(self, keyspace: Keyspace, config: Config) -> None:
-        self._keyspace, self._config = keyspace, config
+        self._keyspace = keyspace
+        self._config = config
 
     def count_keys_in_slot(self, slot: int) -> int:
         return sum(database.count_belonging(slot) for database in self._keyspace.databases)
@@ -100,10 +101,12 @@ class KeyCounts:
         return not len(self._keyspace)
 
     def sizes(self) -> tuple[int, int]:
+        """Return the dataset's size and the size at which eviction starts, or 0 without eviction."""
         evicts = self._config.maxmemory and self._config.maxmemory_policy != "noeviction"
         return self._keyspace.data_bytes, max(self._keyspace.max_data_bytes, 1) if evicts else 0
 
     def has_definitions(self) -> bool:
+        """Whether the node has function libraries or module metadata, such as search indexes."""
         keyspace = self._keyspace
         return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.all_module_data())
 
@@ -130,7 +133,8 @@ class ClusterMode:
         self.loading_replicas: LoadingReplicas | None = None
         """Set from the start until this node first serves."""
         self._propagation = propagation
-        self._blocked_on_keys, self._postponed = blocked_on_keys, postponed
+        self._blocked_on_keys = blocked_on_keys
+        self._postponed = postponed
         self._pubsub = pubsub
         self.settings = machine.settings
         self.link_buffer_limit_exceeded = 0
@@ -158,7 +162,8 @@ class ClusterMode:
         self.has_obsolete_files = False
         """Whether the data files still have the keys that CLUSTER RESET has deleted."""
         self._host_problems = HostProblems(context)
-        self._health_check, self._health = health_check, HealthChanged()
+        self._health_check = health_check
+        self._health = HealthChanged()
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
         self._followed: str | None = None
@@ -222,6 +227,7 @@ class ClusterMode:
             self._publish_sentinel_events()
 
     def _wait_for_loading_replicas(self) -> None:
+        """After a restart, delay serving while a replica is still loading data that may be newer."""
         if self.loading_replicas is None:
             return
         may_wait = self._replication.stamps.may_yield and not self.view.state_ok
@@ -232,10 +238,12 @@ class ClusterMode:
             self.loading_replicas = None
 
     def _step(self, event: Event) -> list[Effect]:
+        """Run one step of the machine, refresh what depends on its view, and return its effects."""
         self.has_stepped = self._is_topology_stale = True
         self.view_version += 1
         self._reports.clear()
-        keyspace, was_durable = self._context.keyspace, self.machine.terms is not None
+        keyspace = self._context.keyspace
+        was_durable = self.machine.terms is not None
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
         if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:
             effects.remove(ResetDataset())
@@ -281,8 +289,9 @@ class ClusterMode:
         self.step(SettingsChanged())
 
     def _show_layout_in_force(self) -> None:
-        """For CONFIG GET and CONFIG REWRITE."""
-        config, spec = self._context.config, self.view.spec
+        """Copy the cluster's current layout to the directive, for CONFIG GET and CONFIG REWRITE."""
+        config = self._context.config
+        spec = self.view.spec
         if spec is not None and config.cluster_layout not in (None, spec.layout):
             config.cluster_layout = spec.layout
 
@@ -294,15 +303,20 @@ class ClusterMode:
             check_slots_may_move(self._context)
         if isinstance(request, SetSlotMigrating | SetSlotNode):
             check_no_database_stays(self._context, self.view, request)
-        if not (isinstance(request, SetSlot) and self.view.myself.is_primary and self.machine.terms is None):
+        is_setslot_on_primary = isinstance(request, SetSlot) and self.view.myself.is_primary
+        if not is_setslot_on_primary or self.machine.terms is not None:
             self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
             return self._open_durably(request)
         return self._execute(request)
 
     def _open_durably(self, request: SetSlotMigrating) -> Reply:
-        """Save the mark or undo it. A source that restarted without it would hide the keys on the target."""
-        slot, former = request.slot, self.view.migrating.get(request.slot)
+        """Mark a slot as migrating, and undo that if nodes.conf cannot be saved.
+
+        A source that restarted without the mark would hide the keys on the target.
+        """
+        slot = request.slot
+        former = self.view.migrating.get(request.slot)
         answer = self._execute(request)
         if error := self.save_now():
             self._execute(SetSlotStable(slot) if former is None else SetSlotMigrating(slot, former.id))
@@ -310,6 +324,7 @@ class ClusterMode:
         return answer
 
     def _execute(self, request: AdminRequest) -> Reply:
+        """Pass an admin request to the machine, queue its effects and return its reply."""
         answer: Reply = None
         for effect in self._step(request):
             if isinstance(effect, AnswerAdmin):
@@ -321,7 +336,7 @@ class ClusterMode:
         return answer
 
     def save(self) -> Reply:
-        """CLUSTER SAVECONFIG."""
+        """Save nodes.conf now, for CLUSTER SAVECONFIG."""
         error = self.save_now()
         if error:
             raise CommandError(f"ERR error saving the cluster node config: {error}")
@@ -389,7 +404,8 @@ class ClusterMode:
 
     def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the gates."""
-        view, gates = self.view, self._context.gates
+        view = self.view
+        gates = self._context.gates
         gates.cluster_ok = view.state_ok
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
@@ -398,16 +414,23 @@ class ClusterMode:
             self._single_shard.update()
 
     def _apply_handoffs(self) -> None:
-        gates, keyspace = self._context.gates, self._context.keyspace
-        paused, hidden = paused_slots(self.view), hidden_slots(self.view)
+        """Pause and hide slots as the records of atomic migrations require."""
+        gates = self._context.gates
+        keyspace = self._context.keyspace
+        paused = paused_slots(self.view)
+        hidden = hidden_slots(self.view)
         if paused & ~gates.paused_slots:
             gates.handoff_deadline_ms = keyspace.steady_ms + self.settings.node_timeout_ms
         if (hidden, paused) != (self.hidden_slots, gates.paused_slots):
-            self.hidden_slots, gates.paused_slots = hidden, paused
+            self.hidden_slots = hidden
+            gates.paused_slots = paused
             keyspace.hide_slots(hidden, paused)
 
     def _break_watches(self) -> None:
-        """A key whose slot has left may change unseen, and the slot may be back before EXEC."""
+        """Abort the transactions that WATCH a key in a slot which this shard no longer serves.
+
+        A key whose slot has left may change unseen, and the slot may be back before EXEC.
+        """
         for database in self._context.keyspace.databases:
             for key, watchers in database.watchers.items():
                 for watcher in watchers:

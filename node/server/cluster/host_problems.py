@@ -14,7 +14,10 @@ class HostProblems:
         self._clock_offset_ms: int | None = None
 
     def check(self, nodes_file_error: str) -> None:
-        """Runs in every tick. A disk error is repeated while it lasts, which shows that it is current."""
+        """Record disk errors and clock jumps, once per tick.
+
+        A disk error is repeated while it lasts, which shows that it is current.
+        """
         context = self._context
         if nodes_file_error:
             self._record_disk_error(f"cannot save nodes.conf: {nodes_file_error}")

@@ -29,7 +29,7 @@ REMEMBERED = 4096
 
 
 class _Arrival:
-    """A watcher of one key."""
+    """Watches an imported key, and notes whether it is changed on this node."""
 
     __slots__ = ("closings", "is_changed", "slot")
 
@@ -66,7 +66,8 @@ class ImportedKeys(KeyObserver):
         """
         if not (self._context.config.cluster_enabled and self._is_importing(slot)):
             return
-        database, closings = self._context.keyspace.databases[0], self._closings.get(slot, 0)
+        database = self._context.keyspace.databases[0]
+        closings = self._closings.get(slot, 0)
         for key, value in values.items():
             if key in self._by_key:
                 self._forget([key])
@@ -102,6 +103,9 @@ class ImportedKeys(KeyObserver):
             database.unwatch(key, self._by_key.pop(key))
 
     def _is_importing(self, slot: int) -> bool:
-        """Open slots are known only after loading. Until then, any slot may be importing."""
+        """Whether the slot is, or may be, importing.
+
+        Open slots are known only after loading. Until then, any slot may be importing.
+        """
         cluster = self._context.cluster
         return cluster is None or slot in cluster.view.importing

@@ -17,7 +17,10 @@ class LayoutSteps:
     def __init__(
         self, context: ServerContext, cluster: ClusterMode, migrations: SlotMigrations, shared: SharedState
     ) -> None:
-        self._context, self._cluster, self._migrations, self._shared = context, cluster, migrations, shared
+        self._context = context
+        self._cluster = cluster
+        self._migrations = migrations
+        self._shared = shared
 
     def take(self, effect: ExportSlots | LeaveCluster) -> None:
         if isinstance(effect, ExportSlots):
@@ -26,7 +29,10 @@ class LayoutSteps:
             self._leave()
 
     def _export(self, effect: ExportSlots) -> None:
-        """The effect may have waited for the disk, so the view is checked again."""
+        """Start an atomic migration that the layout has planned, or report why it cannot start.
+
+        The effect may have waited for the disk, so the view is checked again.
+        """
         view = self._cluster.view
         try:
             check_slots_may_move(self._context)
@@ -42,7 +48,10 @@ class LayoutSteps:
         self._cluster.step(ExportEnded(failure))
 
     def _leave(self) -> None:
-        """With a new id, so that a node that has missed all this cannot bring it back."""
+        """Finish a decommission with a hard reset.
+
+        The node gets a new ID, so that a peer which has missed its removal cannot add it again.
+        """
         if self._cluster.view.is_leaving:
             try:
                 self._cluster.request(Reset(hard=True))
@@ -54,7 +63,7 @@ class LayoutSteps:
                 self._context.log(Level.NOTICE, "This node has left the cluster, and can be stopped.")
 
     def _drop_definitions(self) -> None:
-        """Functions and indexes are the cluster's too. With them, the node would never join again."""
+        """Delete the cluster's functions and indexes. Only an empty node can join a cluster again."""
         keyspace = self._context.keyspace
         keyspace.functions = ()
         keyspace.set_module_data({})

@@ -16,6 +16,8 @@ from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
 
 
 class LoadingReplicas:
+    """Polls the client ports of replicas, to find those that are still loading their files."""
+
     def __init__(self, links: PeerLinks) -> None:
         self._links = links
         self._open: dict[Node, tuple[str, PeerLink]] = {}
@@ -24,10 +26,11 @@ class LoadingReplicas:
 
     @property
     def awaited(self) -> list[Node]:
+        """The replicas that have replied LOADING and are still polled."""
         return [node for node in self._open if node in self._seen_loading]
 
     def ask(self, replicas: list[Node]) -> bool:
-        """Runs in each tick. Returns whether one of these has replied LOADING since the last."""
+        """PING these replicas. Return whether any has replied LOADING since the previous tick."""
         is_loading = False
         for node, (ip, link) in list(self._open.items()):
             if link.error or node not in replicas or node.ip != ip:

@@ -62,6 +62,7 @@ def peer_address_for(context: ServerContext, slot: int, host: str, port: int) ->
 
 
 def _has_client_address(node: Node, host: str, port: int) -> bool:
+    """Whether the node announces this host and port to clients."""
     announced = node.client_address
     if not any(announced) or not node.ip:
         return False
@@ -113,7 +114,10 @@ class KeysInFlight:
         self._blocked_on_keys.release()
 
     def _hold_hashes(self, request: MigrateKeys, step: int) -> None:
-        """Make expiry take fields from a copy. It could otherwise empty a hash that has yet to be sent."""
+        """Add `step` (1 or -1) to the hold count of each hash with expiring fields in the request.
+
+        A held hash is copied before its fields expire, so that expiry cannot empty it before it is sent.
+        """
         held = self._context.keyspace.held_values
         for value_id in [id(each.value) for each in request.keys if type(each.value) is ExpiringHash]:
             held[value_id] = held.get(value_id, 0) + step
@@ -124,22 +128,22 @@ class KeysInFlight:
         """Whether one of the target's replicas has taken over."""
         if self._context.cluster is None or request.towards is None:
             return False
-        return self._context.cluster.view.migrating.get(key_slot(request.keys[0].key)) not in (
-            None,
-            request.towards,
-        )
+        target = self._context.cluster.view.migrating.get(key_slot(request.keys[0].key))
+        return target not in (None, request.towards)
 
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
-        database, held = request.session.db, self.is_held(request)
+        database = request.session.db
+        held = self.is_held(request)
         self._protected.discard(id(request))
         self._release(request.names if held else ())
         self._hold_hashes(request, -1)
-        if not request.copy and restored and self._was_replaced(request):
+        should_delete = not request.copy and bool(restored)
+        if should_delete and self._was_replaced(request):
             error = error or REPLACED_ERROR
-        elif not request.copy and restored and (self._context.gates.pause.failover_until_ms or not held):
+        elif should_delete and (self._context.gates.pause.failover_until_ms or not held):
             error = error or FAILOVER_ERROR
-        elif not request.copy and restored:
+        elif should_delete:
             gone = (  # in other clusters, all keys of a command are in one slot
                 database.delete_all(key_slot(restored[0]), restored)
                 if self._context.cluster is not None and not self._context.config.cluster_single_shard

@@ -32,18 +32,24 @@ class Outage:
     """Keeps `delays_clients` of the gates up to date."""
 
     def __init__(self, context: ServerContext, view: ClusterView, postponed: PostponedCommands) -> None:
-        self._context, self._view, self._postponed = context, view, postponed
+        self._context = context
+        self._view = view
+        self._postponed = postponed
         self.disconnect_applications: Callable[[], None] = lambda: None
         self.seems_replaced = False
         """Whether this primary has been cut off for so long that it acts as if it had been demoted."""
         self._since_ms: int | None = None
         self._cut_off_since_ms: int | None = None
-        self._has_spared_clients = False
+        self._is_disconnect_deferred = False
         self._conditions: tuple[object, ...] = ()
 
     def update(self) -> None:
-        """Call this on each tick, and before any command runs under changed conditions."""
-        gates, view = self._context.gates, self._view
+        """Start, continue or end the outage, and retry the delayed commands if anything has changed.
+
+        Call this on each tick, and before any command runs under changed conditions.
+        """
+        gates = self._context.gates
+        view = self._view
         is_down = bool(gates.cannot_confirm or gates.durability_problem or not view.state_ok)
         if is_down and view.myself.is_primary and not gates.loading:
             self._continue()
@@ -63,21 +69,26 @@ class Outage:
                 self._postponed.add_blocked_clients()
 
     def _continue(self) -> None:
+        """Delay clients while the outage is short, and disconnect them when it becomes long."""
         gates = self._context.gates
-        was_delaying, seemed_replaced = gates.delays_clients, self.seems_replaced
+        was_delaying = gates.delays_clients
+        seemed_replaced = self.seems_replaced
         gates.delays_clients = self._measure() and gates.serves_any_slot
-        if (was_delaying and not gates.delays_clients) or (self.seems_replaced and not seemed_replaced):
+        has_become_long = was_delaying and not gates.delays_clients
+        is_newly_replaced = self.seems_replaced and not seemed_replaced
+        if has_become_long or is_newly_replaced:
             gates.has_refused_command = False
-            self._has_spared_clients = not why_unavailable(self._context, is_write=True)
-            if not self._has_spared_clients:
+            self._is_disconnect_deferred = not why_unavailable(self._context, is_write=True)
+            if not self._is_disconnect_deferred:
                 self._disconnect("the outage has lasted too long")
 
     def _end(self) -> None:
+        """End the outage. Disconnect clients now if they stayed connected and have received errors."""
         gates = self._context.gates
-        if self._has_spared_clients and gates.has_refused_command:
+        if self._is_disconnect_deferred and gates.has_refused_command:
             self._disconnect("commands have failed during a long outage")
         self._since_ms = self._cut_off_since_ms = None
-        gates.delays_clients = self.seems_replaced = self._has_spared_clients = False
+        gates.delays_clients = self.seems_replaced = self._is_disconnect_deferred = False
 
     def _disconnect(self, reason: str) -> None:
         if self._context.gates.serves_any_slot:
@@ -85,11 +96,11 @@ class Outage:
             self.disconnect_applications()
 
     def _measure(self) -> bool:
-        """Returns whether the outage is still short."""
+        """Update the outage's timers, and return whether it is still short."""
         now_ms = self._context.keyspace.steady_ms
         if self._since_ms is None:
             self._since_ms = now_ms
-        if not self._is_cut_off():
+        if not self._is_partitioned():
             self._cut_off_since_ms = None
         elif self._cut_off_since_ms is None:
             self._cut_off_since_ms = now_ms
@@ -98,7 +109,7 @@ class Outage:
         is_short = now_ms - self._since_ms < self._context.config.cluster_node_timeout + GRACE_MS
         return is_short and not self.seems_replaced
 
-    def _is_cut_off(self) -> bool:
+    def _is_partitioned(self) -> bool:
         """Whether the silent voters could elect a successor. One that refuses connections has exited."""
         view = self._view
         return not view.state_ok and view.is_majority_where(

@@ -29,7 +29,10 @@ def reply_timeout_ms(context: ServerContext) -> int:
 
 
 def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
-    """A node reaches itself by a listener. The address in its view may be old, or work only from outside."""
+    """Return the host and client port at which this node can connect to `peer`.
+
+    A node reaches itself by a listener. The address in its view may be old, or work only from outside.
+    """
     uses_tls = migrates_over_tls(config)
     if not peer.is_myself:
         return peer.ip, Addressing(tls=uses_tls).port(peer)
@@ -49,7 +52,8 @@ class PeerLink:
     """One connection. Output may be queued before it is established."""
 
     def __init__(self, context: ServerContext, link_id: int, peer: Node, login: LinkLogin) -> None:
-        self.context, self.login = context, login
+        self.context = context
+        self.login = login
         self.id = link_id
         self.peer = peer
         self._reader = hiredis.Reader()
@@ -64,6 +68,7 @@ class PeerLink:
     # --- called by the runtime ---------------------------------------------------------------------
 
     def received(self, data: bytes) -> None:
+        """Parse incoming bytes: first the proof of the cluster secret, then login replies, then the rest."""
         if (proof := self.login.proof).is_pending:
             self._write(proof.receive(data))
             if proof.failure:
@@ -120,7 +125,7 @@ class PeerLinks:
         return link
 
     def close(self, link: PeerLink) -> None:
-        """Output that is still unsent is dropped."""
+        """Close a link. Output that is still unsent is dropped."""
         del self.by_id[link.id]
         self._context.effects.append(ClosePeerLink(link.id))
 

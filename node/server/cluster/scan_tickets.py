@@ -20,11 +20,14 @@ _TICKETS = (1 << 53) // SLOT_COUNT
 
 
 class ScanTickets:
+    """Maps opaque SCAN cursors, the tickets, to cursors that are valid only in this process."""
+
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self._cursors: dict[int, int] = {}
 
     def issue(self, cursor: int) -> int:
+        """Return a ticket for a cursor. One that points to the start of a slot needs none."""
         if cursor < SLOT_COUNT:
             return cursor
         if len(self._cursors) >= MAX_TICKETS:
@@ -34,4 +37,5 @@ class ScanTickets:
         return ticket
 
     def redeem(self, ticket: int) -> int:
+        """Return a ticket's cursor, or the start of its slot if the ticket is unknown."""
         return self._cursors.pop(ticket, ticket % SLOT_COUNT)

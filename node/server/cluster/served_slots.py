@@ -8,19 +8,27 @@ from shoal.node.server.state.command_entry import NOT_SERVED, SERVED, SERVED_FOR
 
 
 class ServedSlots:
-    """Moving one slot changes the topology five times, so only the slots that differ are updated."""
+    """Maintains the table that says, for each slot, which commands the fast path may serve.
+
+    Moving one slot changes the topology five times, so only the slots that differ are updated.
+    """
 
     def __init__(self, table: bytearray) -> None:
         self._table = table
         self._sets = (0, 0, 0)
 
     def update(self, view: ClusterView, paused: int, exported: int = 0) -> None:
-        """`paused` and `exported` are the slot sets of atomic migrations."""
-        myself, busy = view.myself, paused | view.migrating_bits | view.importing_bits
+        """Rewrite the entries that have changed.
+
+        `paused` and `exported` are the slot sets of atomic migrations.
+        """
+        myself = view.myself
+        busy = paused | view.migrating_bits | view.importing_bits
         owned = without(myself.slot_bits, busy) if myself.is_primary else 0
         copied = 0 if myself.is_primary or myself.primary is None else without(myself.primary.slot_bits, busy)
         leaving = owned & exported
-        before, self._sets = self._sets, (owned, copied, leaving)
+        before = self._sets
+        self._sets = (owned, copied, leaving)
         if before == self._sets:
             return
         changed = (owned ^ before[0]) | (copied ^ before[1]) | (leaving ^ before[2])

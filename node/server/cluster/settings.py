@@ -35,7 +35,10 @@ def bus_port_of(config: Config) -> int:
 
 
 def migrates_over_tls(config: Config) -> bool:
-    """An atomic migration carries the same data and password as replication, so either directive counts."""
+    """Whether connections for atomic migrations use TLS.
+
+    An atomic migration carries the same data and password as replication, so either directive counts.
+    """
     return config.tls_cluster or config.tls_replication
 
 
@@ -59,7 +62,8 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
     settings.replicas_vote |= settings.keeps_layout  # or a layout of one or two shards could not fail over
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority
-    tcp_port, tls_port = config.cluster_announce_port, config.cluster_announce_tls_port
+    tcp_port = config.cluster_announce_port
+    tls_port = config.cluster_announce_tls_port
     if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port
         tcp_port, tls_port = 0, tcp_port
     settings.tcp_port = tcp_port or config.port

@@ -23,7 +23,8 @@ class SlotReleases:
     """The clients that wait for such a reply."""
 
     def __init__(self, view: ClusterView, blocked: BlockedClients) -> None:
-        self._view, self._blocked = view, blocked
+        self._view = view
+        self._blocked = blocked
 
     def block(self, session: Session, slot: int) -> None:
         release = self._view.releases[slot]

@@ -20,17 +20,22 @@ from shoal.node.server.state.link_login import own_credentials
 
 
 class TrialLogin:
-    """One login at a time. A witness needs no `masterauth` otherwise, so it may use its own password."""
+    """Tests this node's replication credentials on one primary at a time.
+
+    A witness needs no `masterauth` otherwise, so it may use its own password.
+    """
 
     def __init__(self, context: ServerContext, links: PeerLinks) -> None:
-        self._context, self._links = context, links
+        self._context = context
+        self._links = links
         self._link: PeerLink | None = None
         self._deadline_ms = 0
 
     def begin(self, effect: TryLogin) -> None:
         if self._link is not None:
             return
-        context, config = self._context, self._context.config
+        context = self._context
+        config = self._context.config
         credentials = own_credentials(config) if config.cluster_witness else ()
         primary = Node(effect.node, ip=effect.host, tcp_port=effect.tcp_port, tls_port=effect.tls_port)
         self._link = self._links.connect(primary, credentials, is_trial=True)

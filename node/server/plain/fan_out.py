@@ -18,7 +18,7 @@ from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.cluster.outage import GRACE_MS
-from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.plain.backoff import MAX_DELAY_MS
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request
 from shoal.node.server.plain.client import PlainClient

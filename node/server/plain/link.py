@@ -12,7 +12,7 @@ from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.nacks import FENCE, HELD, NACK
 from shoal.node.server.cluster.peer_links import client_address_of, printable
-from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request, split_values

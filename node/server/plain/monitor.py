@@ -6,7 +6,7 @@ Like a subscriber, the client is disconnected when it could miss some: if a link
 from __future__ import annotations
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient

@@ -11,7 +11,7 @@ from hiredis import ReplyError
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence.dump_payload import dump
-from shoal.node.server.cluster.migration.exporter import HURRY_ABOVE_BYTES
+from shoal.node.server.cluster.migration.exporter import UNTHROTTLED_ABOVE_BYTES
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from shoal.node.server.state.effects import SendToPeer
@@ -183,7 +183,7 @@ def test_a_client_cannot_backdate_a_consumer():
 
 @pytest.mark.parametrize(
     ("has_client", "written_bytes", "rests"),
-    [(False, 1, False), (True, 1, True), (True, HURRY_ABOVE_BYTES, False)],
+    [(False, 1, False), (True, 1, True), (True, UNTHROTTLED_ABOVE_BYTES, False)],
 )
 def test_the_source_rests_only_for_clients_and_only_until_writes_pile_up(has_client, written_bytes, rests):
     move = Move()

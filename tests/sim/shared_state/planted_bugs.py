@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pytest import MonkeyPatch
 
+from shoal.node.server.cluster.shared_state.ballots import Ballots
 from shoal.node.server.cluster.shared_state.libraries import SharedLibraries
 from shoal.node.server.cluster.shared_state.peers import Peers
 from shoal.node.server.cluster.shared_state.records import Records
 from shoal.node.server.cluster.shared_state.shared_state import UNCHANGED, SharedState
 from shoal.node.server.cluster.shared_state.store import Store
-from shoal.node.server.cluster.shared_state.turns import Turns
 from tests.sim.bugs import bug
 
 
@@ -40,13 +40,13 @@ def change_in_a_minority(patch: MonkeyPatch) -> None:
 def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
     patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
-    patch.setattr(Turns, "is_overtaken", lambda turns, claim, written: False)
+    patch.setattr(Ballots, "is_overtaken", lambda ballots, claim, written: False)
 
 
 @bug("lost edit", feature="shared small")
 def change_out_of_turn(patch: MonkeyPatch) -> None:
-    patch.setattr(Turns, "has_won", lambda turns, claim: True)
-    patch.setattr(Turns, "is_overtaken", lambda turns, claim, written: False)
+    patch.setattr(Ballots, "has_won", lambda ballots, claim: True)
+    patch.setattr(Ballots, "is_overtaken", lambda ballots, claim, written: False)
 
 
 @bug("undone|revived|shared state", feature="shared small", story="blackout")

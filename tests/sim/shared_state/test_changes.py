@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.persistence.functions_payload import dump_functions
+from shoal.node.server.cluster.shared_state.ballots import BALLOT_KEY
 from shoal.node.server.cluster.shared_state.records import Record
-from shoal.node.server.cluster.shared_state.turns import TURN_KEY
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.directive_types import DirectiveError
@@ -150,7 +150,7 @@ def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
 def test_a_bad_change_changes_nothing(command, error):
     cluster = Sharing(replicas=(0,))
     assert error in cluster.refusal(cluster.nodes[0], *command)
-    assert cluster.nodes[0].server.shared_state.store.records.entries.keys() <= {TURN_KEY}
+    assert cluster.nodes[0].server.shared_state.store.records.entries.keys() <= {BALLOT_KEY}
     assert cluster.nodes[0].server.config.timeout == 0
 
 

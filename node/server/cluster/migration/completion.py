@@ -43,12 +43,19 @@ class Completion:
         propagation: Propagation,
         pop_log: PopLog,
     ) -> None:
-        self._context, self._journal, self._view = context, journal, journal.view
-        self._snapshots, self._links, self._propagation = snapshots, links, propagation
+        self._context = context
+        self._journal = journal
+        self._view = journal.view
+        self._snapshots = snapshots
+        self._links = links
+        self._propagation = propagation
         self._pop_log = pop_log
 
     def steps(self, job: Job) -> Steps:
-        """A packet on the cluster bus can change the record. That interrupts the work for its old stage."""
+        """Run the stages of a migration until its record is gone.
+
+        A packet on the cluster bus can change the record. That interrupts the work for its old stage.
+        """
         records = self._journal.records
         while (record := records.get(job.name)) is not None:
             with closing(self._work(job, record)) as work:
@@ -60,6 +67,7 @@ class Completion:
             yield from self._snapshots.save(job)
 
     def _work(self, job: Job, record: Handoff) -> Steps:
+        """Do the work of the record's current stage."""
         now_ms = self._context.keyspace.now_ms
         match record.stage:
             case Stage.LEAVING | Stage.GIVEN:
@@ -79,6 +87,7 @@ class Completion:
                 yield from self._delete_copy(job, record)
 
     def _claim(self, record: Handoff) -> Steps:
+        """On the target, take ownership of the slots once the record is saved and replicated."""
         if record.slots & ~self._view.myself.slot_bits:
             yield from self._journal.confirm_records()
             if self._journal.may_claim(record):
@@ -102,6 +111,7 @@ class Completion:
         self._journal.drop(record.name)
 
     def _delete_hidden(self, database: Database, slots: int) -> Steps:
+        """Delete the hidden keys of these slots, yielding to clients after each time slice."""
         context = self._context
         until_ns = context.clock_ns() + SLICE_NS
         hidden = database.filed_under(hidden_slots(self._view))
@@ -141,7 +151,10 @@ class Completion:
             yield WAIT
 
     def _delete_some(self, database: Database, slot: int) -> int:
-        """Returns the number of deleted keys. Listing them costs more than deleting them."""
+        """Delete a batch of a slot's keys, and return their number.
+
+        Listing them costs more than deleting them.
+        """
         if not self._propagation.is_wanted and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
             return count
         keys = database.drop_from_slot(slot, KEYS_PER_DELETION)
@@ -152,7 +165,10 @@ class Completion:
     # --- a grant without an answer -----------------------------------------------------------------
 
     def _resume_if_refused(self, job: Job, record: Handoff) -> Steps:
-        """Ask the target once. Usually its claim arrives first and makes the question unnecessary."""
+        """Ask the target once whether it took the slots, and serve them again if it never will.
+
+        Usually its claim arrives first and makes the question unnecessary.
+        """
         yield from self._wait(ASK_EVERY_MS)
         try:
             is_refused = yield from self._ask(job, record)
@@ -175,7 +191,8 @@ class Completion:
 
     def _ask(self, job: Job, record: Handoff) -> Generator[int, None, bool]:
         """Whether the target's shard will never take the slots."""
-        me, target = self._view.myself, peer_shard(self._view, record).primary
+        me = self._view.myself
+        target = peer_shard(self._view, record).primary
         if target is None or target is me:
             return self._journal.may_claim(record)  # the target was removed, or made our replica
         with self._links.open(target, job.credentials) as link:

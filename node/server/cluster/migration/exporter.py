@@ -28,9 +28,9 @@ from shoal.node.server.writes.propagation import Propagation
 SLICE_NS = 1_000_000
 """How long one turn encodes keys while clients are active."""
 IDLE_SLICE_NS = 3_000_000
-MAX_REST_MS = 40
-HURRY_ABOVE_BYTES = 4 * 1024 * 1024
-"""There are no rests once this many writes have been collected, because they take memory until the end."""
+MAX_THROTTLE_MS = 40
+UNTHROTTLED_ABOVE_BYTES = 4 * 1024 * 1024
+"""Throttling stops once this many writes have been collected, because they take memory until the end."""
 
 PAUSE_BELOW_BYTES = 32 * 1024
 """The slots are paused once the target is at most this far behind, which it applies in a few milliseconds."""
@@ -51,7 +51,8 @@ class Exporter(Transfer):
         target: Node,
     ) -> None:
         super().__init__(context, journal, job, target)
-        self._links, self._propagation = links, propagation
+        self._links = links
+        self._propagation = propagation
         self._link: PeerLink | None = None
         """Set once the target has agreed."""
         self._is_shoal = False
@@ -80,6 +81,7 @@ class Exporter(Transfer):
         return 0 if self._link is None else self._link.unsent_bytes
 
     def steps(self) -> Steps:
+        """Run the export: handshake, snapshot, buffered writes, then the handoff of ownership."""
         while self.job.slots & recorded_slots(self._view, *Stage) or not self._journal.has_all_replicas:
             if self._state_ms > reply_timeout_ms(self._context):
                 raise MigrationError(
@@ -93,6 +95,7 @@ class Exporter(Transfer):
             yield from self._hand_off(link)
 
     def _establish(self, link: PeerLink) -> Steps:
+        """Log in on the target and send ESTABLISH. Its reply shows whether it runs Shoal or Valkey."""
         job = self.job
         yield from peer_calls.await_login(link)
         highest = self._databases[-1].index
@@ -105,7 +108,8 @@ class Exporter(Transfer):
             )
         if not isinstance(reply, bytes):
             raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
-        self._link, self._is_shoal = link, reply.startswith(protocol.OK_FROM_SHOAL)
+        self._link = link
+        self._is_shoal = reply.startswith(protocol.OK_FROM_SHOAL)
         if not self._is_shoal:
             self._context.keyspace.restores_as_commands = True
         elif reply != protocol.reply_from(job.target, protocol.OK_FROM_SHOAL):
@@ -114,7 +118,8 @@ class Exporter(Transfer):
 
     def _send_snapshot(self, link: PeerLink) -> Steps:
         """Send the keys as they are now. Writes are collected from the same moment on."""
-        context, job = self._context, self.job
+        context = self._context
+        job = self.job
         self._start(State.SNAPSHOTTING)
         spread, *whole = self._databases
         job.total_bytes = sum(map(spread.slot_bytes, slots_of(job.slots)))
@@ -122,7 +127,8 @@ class Exporter(Transfer):
         if self._is_shoal:
             self._send(protocol.CAPA, protocol.SIZE, b"%d" % job.total_bytes)
         with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
-            self._snapshot, job.total_keys = snapshot, snapshot.total_keys
+            self._snapshot = snapshot
+            job.total_keys = snapshot.total_keys
             while not snapshot.done:
                 while not link.has_room:
                     yield WAIT
@@ -136,7 +142,7 @@ class Exporter(Transfer):
         context = self._context
         began_ns = context.clock_ns()
         is_slowed = context.config.rdb_key_save_delay > 0
-        is_throttled = self._have_clients_run() and self.job.buffered_bytes <= HURRY_ABOVE_BYTES
+        is_throttled = self._have_clients_run() and self.job.buffered_bytes <= UNTHROTTLED_ABOVE_BYTES
         until_ns = began_ns + (SLICE_NS if is_throttled else IDLE_SLICE_NS)
         while link.has_room and not snapshot.done:
             self._send_data(link, snapshot.step(1) if is_slowed else snapshot.step())
@@ -144,8 +150,8 @@ class Exporter(Transfer):
                 break
         self.job.copied_keys = snapshot.keys_written
         elapsed_ms = (context.clock_ns() - began_ns) // 1_000_000
-        yield from self._rest(
-            min(elapsed_ms, MAX_REST_MS) if is_throttled and snapshot.is_in_large_value else 0
+        yield from self._throttle(
+            min(elapsed_ms, MAX_THROTTLE_MS) if is_throttled and snapshot.is_in_large_value else 0
         )
 
     def _have_clients_run(self) -> bool:
@@ -154,13 +160,17 @@ class Exporter(Transfer):
         self._commands_seen = self._context.statistics.commands
         return self._commands_seen != before
 
-    def _rest(self, rest_ms: int) -> Steps:
-        """Yield at least once. `rdb-key-save-delay` prolongs the rest, and may change during it."""
-        config, keyspace = self._context.config, self._context.keyspace
+    def _throttle(self, delay_ms: int) -> Steps:
+        """Throttle the export by waiting, and yield at least once.
+
+        `rdb-key-save-delay` prolongs the wait, and may change during it.
+        """
+        config = self._context.config
+        keyspace = self._context.keyspace
         began_ms = keyspace.steady_ms
 
         def left_ms() -> int:
-            return began_ms + max(rest_ms, config.rdb_key_save_delay // 1000) - keyspace.steady_ms
+            return began_ms + max(delay_ms, config.rdb_key_save_delay // 1000) - keyspace.steady_ms
 
         yield min(left_ms(), WAIT)
         while left_ms() > 0:
@@ -185,11 +195,14 @@ class Exporter(Transfer):
                 yield from self._expect(protocol.REQUEST_PAUSE)
 
     def _has_unfinished_work(self) -> bool:
-        """Such as the deletions of FT.DROPINDEX DD, which the target could not complete."""
+        """Whether a module has background work that the target could not finish, as after FT.DROPINDEX DD."""
         return any(data.delays_move() for database in self._databases for data in database.own_data())
 
     def _hand_off(self, link: PeerLink) -> Steps:
-        job, view, target = self.job, self._view, self._peer
+        """Pause the slots, send the last writes, grant ownership and wait until the target claims it."""
+        job = self.job
+        view = self._view
+        target = self._peer
         while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
@@ -209,9 +222,14 @@ class Exporter(Transfer):
             yield WAIT
 
     def roll_back(self) -> None:
-        """Without a grant, the target cannot take the slots, so the pause may end."""
+        """Drop the buffered writes and the migration's record.
+
+        Without a grant, the target cannot take the slots, so the pause may end.
+        """
         self._writes.clear()
-        self._link, self._snapshot, self.job.buffered_bytes = None, None, 0
+        self._link = None
+        self._snapshot = None
+        self.job.buffered_bytes = 0
         if self.job.name in self._journal.records:
             self._journal.drop(self.job.name)
 
@@ -228,7 +246,7 @@ class Exporter(Transfer):
             self._has_new_definitions |= argv[0] == OWN_DATA
 
     def _undo_pops(self, database: Database) -> None:
-        """Push the elements of remembered pops back, but only in the target's copy. No pop follows this.
+        """Undo unacknowledged list pops in the target's copy of a database. No pop follows this.
 
         How it arises: a client has not yet shown that it has its element, and the database moves.
         Why it matters: its receipt would come to this shard, and only the other could push the element back.
@@ -267,6 +285,7 @@ class Exporter(Transfer):
         link.send(data)
 
     def _expect(self, request: bytes) -> Steps:
+        """Wait for the target's next request, and fail if it is not this one."""
         while not self._requests:
             yield WAIT
         if self._requests.popleft() != request:
@@ -287,10 +306,12 @@ class Exporter(Transfer):
         peer_calls.check(link)
 
     def supervise(self) -> None:
+        """Read the target's messages, and raise MigrationError if the export must be aborted."""
         if self._link is not None:
             self._read_messages(self._link)
         super().supervise()
-        job, context = self.job, self._context
+        job = self.job
+        context = self._context
         if job.slots & ~self._view.myself.slot_bits:
             raise MigrationError("Slots are no longer owned by myself")
         if 0 < context.config.client_output_buffer_limit["replica"].hard_bytes < job.buffered_bytes:

@@ -44,7 +44,9 @@ class Importer(Transfer):
         imports: Iterable[Job],
     ) -> None:
         super().__init__(context, journal, job, source)
-        self._snapshots, self._links, self._loader = snapshots, links, loader
+        self._snapshots = snapshots
+        self._links = links
+        self._loader = loader
         self._imports = imports
         """All that are running on this node, now and later."""
         self._session: Session | None = None
@@ -68,6 +70,7 @@ class Importer(Transfer):
         self._journal.write(self._record)
 
     def steps(self) -> Steps:
+        """Run the import: receive the snapshot, catch up with the writes, then request ownership."""
         if self._session is None:
             yield from self._ask_source()
         yield from self._expect(protocol.SNAPSHOT_EOF)
@@ -87,6 +90,7 @@ class Importer(Transfer):
         self._accept(self._messages.popleft())
 
     def _ask_source(self) -> Steps:
+        """Ask the source to start its export, and wait until it connects."""
         job = self.job
         with self._links.open(self._peer) as link:
             yield from peer_calls.await_login(link)
@@ -101,12 +105,14 @@ class Importer(Transfer):
             yield WAIT
 
     def _expect(self, *kinds: bytes) -> Steps:
+        """Wait for the source's next message, and fail unless it is of these kinds. It stays queued."""
         while not self._messages:
             yield WAIT
         if self._messages[0][0] not in kinds:
             raise MigrationError("Unexpected state machine transition")
 
     def _accept(self, grant: Arguments) -> None:
+        """Record that the source has granted us the slots."""
         ours = self._view.current_epoch
         theirs = parse_integer(grant[1]) if len(grant) > 1 else 0
         if theirs is None or theirs > ours + MAX_EPOCH_LEAD:
@@ -119,7 +125,10 @@ class Importer(Transfer):
         )
 
     def roll_back(self) -> None:
-        """The record stays, so that `Completion` deletes the keys."""
+        """Tell a Shoal source why the import has failed.
+
+        The record stays, so that `Completion` deletes the keys.
+        """
         if self._loader.is_from_shoal or self.job.total_bytes:
             self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
 
@@ -150,6 +159,7 @@ class Importer(Transfer):
         self.job.copied_bytes += data_bytes
 
     def _handle(self, argv: Arguments) -> None:
+        """Store a write or a part of the snapshot, or queue a protocol message for `steps`."""
         if len(argv) < 3 or argv[0].upper() != b"CLUSTER" or argv[1].upper() != b"SYNCSLOTS":
             self.job.copied_bytes += sum(map(len, argv))
             self._loader.apply(argv)
@@ -169,7 +179,10 @@ class Importer(Transfer):
             self._session.send_bytes(protocol.message(*args))
 
     def _check_fits(self) -> None:
-        """Hidden keys cannot be evicted. So too many of them would evict all others, and then fail anyway."""
+        """Raise MigrationError if the running imports together exceed `maxmemory`.
+
+        Hidden keys cannot be evicted. So too many of them would evict all others, and then fail anyway.
+        """
         size = sum(job.total_bytes for job in self._imports if job.outcome is None)
         if 0 < (limit := self._context.config.maxmemory) < size:
             raise MigrationError(f"{_OOM}: the slots need {size} bytes, and maxmemory is {limit}")

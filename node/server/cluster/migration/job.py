@@ -77,12 +77,14 @@ class Job:
 
     def enter(self, state: State, now_ms: int) -> None:
         if state is not self.state:
-            self.state, self.updated_ms = state, now_ms
+            self.state = state
+            self.updated_ms = now_ms
 
     def decide(self, outcome: State, message: str = "") -> None:
         """Set the outcome, unless it is already known."""
         if self.outcome is None:
-            self.outcome, self.message = outcome, message
+            self.outcome = outcome
+            self.message = message
 
     @property
     def _ranges(self) -> bytes:

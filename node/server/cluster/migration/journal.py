@@ -32,8 +32,11 @@ class Journal:
         aof: AofState,
         published: bytes,
     ) -> None:
-        self._context, self._cluster = context, cluster
-        self._propagation, self._stream, self._aof = propagation, propagation.stream, aof
+        self._context = context
+        self._cluster = cluster
+        self._propagation = propagation
+        self._stream = propagation.stream
+        self._aof = aof
         self.view = cluster.view
         self.records = cluster.view.handoffs
         self._published = published
@@ -63,7 +66,8 @@ class Journal:
 
     def publish(self) -> None:
         """On a primary, send the records to the replicas if they have changed."""
-        text, stream = self._text, self._stream
+        text = self._text
+        stream = self._stream
         if text == self._published or stream.is_frozen:
             return
         self._published = text
@@ -73,7 +77,10 @@ class Journal:
             self._position = self._request_acks()
 
     def _request_acks(self) -> tuple[str, int, int]:
-        """Return the current position. An acknowledgment covers only what precedes its request."""
+        """Ask the replicas for an ACK, and return the replication ID, offset and marker to wait for.
+
+        An acknowledgment covers only what precedes its request.
+        """
         stream = self._stream
         stream.needs_marker = True
         position = stream.history.replid, stream.history.offset, stream.needed_sequence
@@ -136,7 +143,8 @@ class Journal:
 
     def confirm_data(self) -> Steps:
         """Wait until all writes so far would survive a restart from the AOF or a failover."""
-        aof, position = self._aof, self._aof.position
+        aof = self._aof
+        position = self._aof.position
         replicated = self.wait_for_replicas()
         next(replicated, None)  # the replicas work while the disk does
         is_requested = False
@@ -166,7 +174,10 @@ class Journal:
         return not self._replicas_except(lambda replica: replica.has_applied(offset))
 
     def why_databases_cannot_move(self) -> str:
-        """A replica that took over without the directive would neither pause nor hide a whole database."""
+        """Name a replica that lacks `cluster-whole-databases`, or return an empty string.
+
+        A replica that took over without the directive would neither pause nor hide a whole database.
+        """
         for replica in self._stream.attached:
             if replica.node_id and not replica.has_whole_databases:
                 return f"Replica {replica.node_id} lacks cluster-whole-databases yes"
@@ -177,7 +188,10 @@ class Journal:
         return self._replicas_except(lambda replica: replica.last_seen_ms >= since_ms)
 
     def _replicas_except(self, is_fine: Callable[[Replica], bool]) -> list[str]:
-        """A replica that does not give its node id cannot be recognized, so those are only counted."""
+        """Return the IDs of the working replicas that are disconnected or fail the test.
+
+        A replica that does not give its node id cannot be recognized, so those are only counted.
+        """
         fine = [replica.node_id for replica in self._stream.attached if is_fine(replica)]
         missing = [node.id for node in self._cluster.machine.awaited_replicas if node.id not in fine]
         return missing if len(missing) > fine.count("") else []

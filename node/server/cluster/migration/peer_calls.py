@@ -9,6 +9,7 @@ from shoal.node.server.cluster.peer_links import PeerLink, reply_timeout_ms
 
 
 def check(link: PeerLink) -> None:
+    """Raise MigrationError if the connection or the peer has failed."""
     if link.error is not None:
         raise MigrationError(f"Connection lost to {link.peer.id}: {link.error}")
     if link.peer.fail:

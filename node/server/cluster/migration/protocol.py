@@ -43,7 +43,8 @@ OUTCOME = b"OUTCOME"
 
 The target appends its id to REFUSED. Any other node that has taken over its address would refuse too.
 """
-REFUSED, PENDING = b"REFUSED", b"PENDING"
+REFUSED = b"REFUSED"
+PENDING = b"PENDING"
 SAVING, CANNOT_SAVE = b"SAVING", b"CANNOT-SAVE"
 """These replace PENDING while the target has yet to save its last snapshot of the migration."""
 
@@ -73,5 +74,6 @@ class Selection:
 
     def change_to(self, database: int) -> bytes:
         """The SELECT that a command for this database needs, if any."""
-        before, self._database = self._database, database
+        before = self._database
+        self._database = database
         return b"" if database == before else encode_command((b"SELECT", b"%d" % database))

@@ -40,8 +40,12 @@ class SlotLoader:
         propagation: Propagation,
         slots: int,
     ) -> None:
-        self._keyspace, self._table, self._propagation = context.keyspace, table, propagation
-        self._context, self._replay, self._slots = context, replay, slots
+        self._keyspace = context.keyspace
+        self._table = table
+        self._propagation = propagation
+        self._context = context
+        self._replay = replay
+        self._slots = slots
         self.session = replay.new_session(0, "", lambda reply: None)
         self.session.is_replay = False  # these writes are not in the replication stream yet
         self.session.in_exec = True  # they must not block
@@ -54,14 +58,18 @@ class SlotLoader:
         return bool(self._rdb.reader.version)
 
     def begin(self, databases: Iterable[Database]) -> None:
-        """Definitions may be left from a time when this node had a database, and lost it by force."""
+        """Allow writes to these databases, and delete their stale module metadata.
+
+        It may be left from a time when this node owned a database, and lost it by force.
+        """
         for database in databases:
             self.databases.add(database.index)
             delete_own_data(database, self._propagation)
 
     def load(self, part: bytes) -> int:
         """Load the next part of the snapshot, and return its number of keys."""
-        before, reader = self._rdb.loaded, self._rdb.reader
+        before = self._rdb.loaded
+        reader = self._rdb.reader
         reader.keeps_encodings = self._propagation.is_wanted
         try:
             events = [each for each in reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
@@ -115,7 +123,10 @@ def slot_of_write(entry: CommandEntry, database: Database, argv: Sequence[bytes]
 
 
 def delete_own_data(database: Database, propagation: Propagation) -> None:
-    """Nothing is propagated unless it has definitions, because a replica may be too old for that."""
+    """Delete a database's module metadata, such as its search indexes.
+
+    Nothing is propagated unless it has definitions, because a replica may be too old for that.
+    """
     if database.has_definitions and propagation.is_wanted:
         propagation.add(database.index, DELETE_OWN_DATA)
         propagation.propagate_each()

@@ -65,10 +65,14 @@ class SlotMigrations:
         eviction: Eviction,
         pop_log: PopLog,
     ) -> None:
-        self._context, self._cluster, self._view = context, cluster, cluster.view
-        self._table, self._propagation = table, propagation
+        self._context = context
+        self._cluster = cluster
+        self._view = cluster.view
+        self._table = table
+        self._propagation = propagation
         self._snapshots = Snapshots(context, rdb)
-        self._blocked_on_keys, self._blocked = blocked_on_keys, blocked_on_keys.clients
+        self._blocked_on_keys = blocked_on_keys
+        self._blocked = blocked_on_keys.clients
         self._eviction = eviction
         self.journal = journal
         self.links = PeerLinks(context)
@@ -87,7 +91,10 @@ class SlotMigrations:
         self.wake()
 
     def _discard_unsaved_imports(self) -> None:
-        """At startup: only the AOF is sure to have the keys of slots that were accepted but not claimed."""
+        """At startup without an AOF, discard the imports that were granted but not yet claimed.
+
+        Only an AOF is sure to have their keys.
+        """
         if not self._context.config.appendonly:
             for record in list(self.journal.records.values()):
                 if record.stage is Stage.ACCEPTED and record.slots & paused_slots(self._view):
@@ -151,7 +158,8 @@ class SlotMigrations:
         A replaced source gets no refusal, because it would take the slots from its successor.
         """
         owners = [node for node in self._view.nodes.values() if node.slot_bits & slots]
-        job, record = self.jobs.get(name), self.journal.records.get(name)
+        job = self.jobs.get(name)
+        record = self.journal.records.get(name)
         if job is not None and job in self._importers:
             job.decide(State.FAILED, "Connection lost to the source")
             self.wake()
@@ -171,7 +179,8 @@ class SlotMigrations:
         return is_granted and self._snapshots.are_needed
 
     def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:
-        context, me = self._context, self._view.myself.id
+        context = self._context
+        me = self._view.myself.id
         source, target = (me, peer) if is_export else (peer, me)
         name = name or context.rng.randbytes(20).hex()
         job = self.jobs[name] = Job(name, slots, source, target, is_export, context.keyspace.now_ms)
@@ -223,6 +232,7 @@ class SlotMigrations:
         return min(delays, default=None)
 
     def _has_lost_slots(self, job: Job) -> bool:
+        """Whether a migration is past its grant, has no record any more, and left us none of its slots."""
         is_handed_over = job.state is State.GRANTED and job.name not in self.journal.records
         return is_handed_over and not job.slots & self._view.myself.slot_bits
 
@@ -250,7 +260,7 @@ class SlotMigrations:
                 self._run(job, self._completion.steps(job))
 
     def _watch_replicas(self) -> None:
-        """Do not wait in silence for a replica that has lost contact with us.
+        """Abort or report the migrations that wait for an unreachable replica.
 
         How it arises: a replica cannot reach its primary, but the other nodes can reach it.
         Why it matters: it is never marked FAIL, so no step is confirmed, and the source buffers all writes.
@@ -258,7 +268,8 @@ class SlotMigrations:
         without a record that it needs, so we keep waiting and report it.
         """
         context = self._context
-        steady_ms, timeout_ms = context.keyspace.steady_ms, reply_timeout_ms(context)
+        steady_ms = context.keyspace.steady_ms
+        timeout_ms = reply_timeout_ms(context)
         silent = self.journal.silent_replicas(steady_ms - timeout_ms)
         since = self._lacks_replica_since
         self._lacks_replica_since = {job: since.get(job, steady_ms) for job in self.running if silent}
@@ -272,6 +283,7 @@ class SlotMigrations:
                 context.log(Level.WARNING, f"{job}: {job.obstacle}")
 
     def _migrate(self, transfer: Transfer) -> Steps:
+        """Run a transfer, roll it back if it fails before the grant, and then clean up."""
         job = transfer.job
         try:
             with closing(transfer.steps()) as steps:
@@ -293,7 +305,9 @@ class SlotMigrations:
             self._observe_writes()
 
     def _finish(self, job: Job, reason_if_not_moved: str) -> None:
-        context, target = self._context, self._view.nodes.get(job.target)
+        """Set a migration's final state, log it, and trim the list of finished migrations."""
+        context = self._context
+        target = self._view.nodes.get(job.target)
         self.running.pop(job).close()
         self._end_transfer(job)
         has_moved = target is not None and not job.slots & ~Shard.of(self._view, target).slots
@@ -316,7 +330,8 @@ class SlotMigrations:
 
     def _track_pauses(self) -> None:
         """Measure each pause, and let the held clients try again when one ends."""
-        paused, steady_ms = self._context.gates.paused_slots, self._context.keyspace.steady_ms
+        paused = self._context.gates.paused_slots
+        steady_ms = self._context.keyspace.steady_ms
         for job in self.running:
             if job.slots & paused:
                 self._paused_since.setdefault(job, steady_ms)
@@ -329,6 +344,7 @@ class SlotMigrations:
     # --- data --------------------------------------------------------------------------------------
 
     def _observe_writes(self) -> None:
+        """Subscribe to the writes in the slots that are being exported."""
         slots = 0
         for job in self._exporters:
             slots |= job.slots
@@ -351,10 +367,14 @@ class SlotMigrations:
 
     @cached_property
     def _original_table(self) -> CommandTable:
-        """SETEX propagates as SET even if `rename-command` has removed that name."""
+        """The command table without renames.
+
+        SETEX propagates as SET even if `rename-command` has removed that name.
+        """
         return CommandTable(())
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
+        """Pass a command from the source to its importer, or postpone it while nothing can be stored."""
         if self.is_suspended or not self._eviction.admit_import():
             self.retry_soon(session, argv)
         else:

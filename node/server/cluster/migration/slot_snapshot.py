@@ -68,7 +68,8 @@ class SlotSnapshot:
         commands = self._commands.take()
         data = b"" if self._rdb is None else self._rdb.take()
         parts = (data[start : start + MAX_MESSAGE_BYTES] for start in range(0, len(data), MAX_MESSAGE_BYTES))
-        first, self._definitions = self._definitions, b""
+        first = self._definitions
+        self._definitions = b""
         return first + b"".join(protocol.message(protocol.RDB, part) for part in parts) + commands
 
     def close(self) -> None:

@@ -21,7 +21,8 @@ class Snapshots:
     """Requests background saves, and waits for them."""
 
     def __init__(self, context: ServerContext, rdb: RdbState) -> None:
-        self._context, self._rdb = context, rdb
+        self._context = context
+        self._rdb = rdb
 
     @property
     def are_needed(self) -> bool:
@@ -40,7 +41,7 @@ class Snapshots:
             yield delay_ms
 
     def save(self, job: Job) -> Steps:
-        """The same for a job that cannot roll back. It reports a failure, and keeps trying."""
+        """Wait until a snapshot has all changes so far. Report a failed save in `job`, and keep trying."""
         for delay_ms in self._save():
             if not self._context.gates.last_save_ok and not job.disk_obstacle:
                 job.disk_obstacle = CANNOT_SAVE
@@ -49,8 +50,12 @@ class Snapshots:
         job.disk_obstacle = ""
 
     def _save(self) -> Steps:
-        """A save that is running may have begun too early. The next one is requested when it has ended."""
-        rdb, changes = self._rdb, self._context.keyspace.changes
+        """Request snapshots until one has all changes so far.
+
+        A save that is running may have begun too early. The next one is requested when it has ended.
+        """
+        rdb = self._rdb
+        changes = self._context.keyspace.changes
         while self.are_needed and rdb.changes_saved < changes:
             if rdb.in_progress_since is None:
                 rdb.save_scheduled = True

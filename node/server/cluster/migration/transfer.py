@@ -15,7 +15,9 @@ class Transfer(ABC):
     """The part of a migration that needs the connection. It does not survive a restart or a failover."""
 
     def __init__(self, context: ServerContext, journal: Journal, job: Job, peer: Node) -> None:
-        self._context, self._journal, self._view = context, journal, journal.view
+        self._context = context
+        self._journal = journal
+        self._view = journal.view
         self.job = job
         self._peer = peer
         self._databases = context.keyspace.moving_with(job.slots)
@@ -36,7 +38,9 @@ class Transfer(ABC):
 
     def supervise(self) -> None:
         """Keep the connection alive, and raise MigrationError if the next step must not run."""
-        context, view, steady_ms = self._context, self._view, self._context.keyspace.steady_ms
+        context = self._context
+        view = self._view
+        steady_ms = self._context.keyspace.steady_ms
         if self.job.outcome is not None:
             raise MigrationError(self.job.message)
         if self._count_flushes() != self._flushes:
@@ -60,7 +64,8 @@ class Transfer(ABC):
 
     def _heard(self) -> None:
         keyspace = self._context.keyspace
-        self._heard_ms, self.job.acked_ms = keyspace.steady_ms, keyspace.now_ms
+        self._heard_ms = keyspace.steady_ms
+        self.job.acked_ms = keyspace.now_ms
 
     def _start(self, state: State) -> None:
         self.job.started_ms = self._context.keyspace.now_ms

@@ -9,12 +9,17 @@ import hiredis
 from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
-from shoal.node.server.cluster.shard_queries.gathering import ShardRequest, address_of, is_working_primary
+from shoal.node.server.cluster.shard_queries.scatter_gather import (
+    ShardRequest,
+    address_of,
+    is_working_primary,
+)
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_login import DENIALS, DENIED
 
-READS, WRITES = -1, -2
+READS = -1
+WRITES = -2
 LONG_LANES = range(16)
 
 
@@ -26,21 +31,22 @@ class Channel:
     """
 
     def __init__(self, context: ServerContext, links: PeerLinks, node: Node) -> None:
-        self._context, self._node = context, node
+        self._context = context
+        self._node = node
         self.link = links.connect(node)
         self._requests: deque[tuple[ShardRequest, int]] = deque()
         """Those without a reply, each with its time."""
         self._error: str | None = None
-        greeting = [[b"HELLO", b"3"], Scope().command(node.id)]
-        self._greeting_replies = len(greeting)
-        self.link.send(encode_commands(greeting))
+        handshake = [[b"HELLO", b"3"], Scope().command(node.id)]
+        self._handshake_replies = len(handshake)
+        self.link.send(encode_commands(handshake))
 
     def __len__(self) -> int:
         return len(self._requests)
 
     def ask(self, request: ShardRequest) -> None:
         self._requests.append((request, self._context.keyspace.steady_ms))
-        if not self._greeting_replies:
+        if not self._handshake_replies:
             self._send(request)
 
     def _send(self, request: ShardRequest) -> None:
@@ -48,41 +54,49 @@ class Channel:
 
     def advance(self) -> bool:
         """Pass on the replies. Returns False if the connection has failed, and its requests with it."""
-        replies, now_ms = self.link.input, self._context.keyspace.steady_ms
-        if self._greeting_replies:
-            self._read_greeting()
-        while len(replies) >= 2 and self._requests and not self._greeting_replies:
-            (request, _), accepted, reply = self._requests.popleft(), replies.popleft(), replies.popleft()
+        replies = self.link.input
+        now_ms = self._context.keyspace.steady_ms
+        if self._handshake_replies:
+            self._read_handshake()
+        while len(replies) >= 2 and self._requests and not self._handshake_replies:
+            request, _ = self._requests.popleft()
+            accepted = replies.popleft()
+            reply = replies.popleft()
             if isinstance(accepted, hiredis.ReplyError):
-                request.gathering.failed(request, self._refusal(accepted), now_ms)
+                request.gather.failed(request, self._refusal(accepted), now_ms)
             elif isinstance(reply, hiredis.ReplyError):
                 is_denied = str(reply).startswith("NOPERM ")
-                request.gathering.failed(request, self._refusal(reply) if is_denied else str(reply), now_ms)
+                request.gather.failed(request, self._refusal(reply) if is_denied else str(reply), now_ms)
             else:
-                request.gathering.received(request, reply, now_ms)
+                request.gather.received(request, reply, now_ms)
         if (error := self._error or self._find_problem(now_ms)) is None:
             return True
         for request, _ in self._requests:
-            request.gathering.failed(request, error, now_ms)
+            request.gather.failed(request, error, now_ms)
         return False
 
-    def _read_greeting(self) -> None:
+    def _read_handshake(self) -> None:
+        """Read the replies to the handshake. Once it has succeeded, send the queued requests."""
         if self.link.login.refusal:
             self._error = self._refusal(self.link.login.refusal)
             return
-        while self._greeting_replies and self.link.input:
+        while self._handshake_replies and self.link.input:
             reply = self.link.input.popleft()
             if isinstance(reply, hiredis.ReplyError):
                 self._error = self._refusal(reply)
                 return
-            self._greeting_replies -= 1
-        if not self._greeting_replies:
+            self._handshake_replies -= 1
+        if not self._handshake_replies:
             for request, _ in self._requests:
                 self._send(request)
 
     def _refusal(self, reply: hiredis.ReplyError | str) -> str:
-        """The client must not take the error for one about itself."""
-        address, text = address_of(self._node), str(reply)
+        """Reword a shard's error to name that node.
+
+        The client must not take the error for one about itself.
+        """
+        address = address_of(self._node)
+        text = str(reply)
         if text.startswith("ERR unknown command"):
             return f"ERR {address} runs a server that cannot answer a query for all shards"
         if text.startswith(DENIALS):
@@ -90,7 +104,10 @@ class Channel:
         return f"TRYAGAIN {address} refuses the query: {text}"
 
     def _find_problem(self, now_ms: int) -> str | None:
-        context, node, address = self._context, self._node, address_of(self._node)
+        """Return the error with which this connection must be closed, or None if it is usable."""
+        context = self._context
+        node = self._node
+        address = address_of(self._node)
         assert context.cluster is not None
         if self.link.error is not None:
             return f"TRYAGAIN {address} is unreachable: {self.link.error}"
@@ -100,27 +117,29 @@ class Channel:
             return f"ERR The answer of {address} exceeds client-query-buffer-limit"
         if self._requests:
             oldest, asked_ms = self._requests[0]
-            if oldest.gathering.is_abandoned and oldest.gathering.query.may_be_long and len(self) == 1:
+            if oldest.gather.is_abandoned and oldest.gather.query.may_be_long and len(self) == 1:
                 return "TRYAGAIN The query has ended"  # closing the connection ends the shard's work
-            if oldest.gathering.is_abandoned and now_ms - asked_ms > reply_timeout_ms(context):
+            if oldest.gather.is_abandoned and now_ms - asked_ms > reply_timeout_ms(context):
                 return f"TRYAGAIN {address} does not reply"
         return None
 
 
 class Channels:
-    """The connections to each node are its lanes.
+    """A connection pool with several connections, called lanes, to each node.
 
     Writes have their own, because a pause holds them and all that follows. A long query takes one that is
     idle, if there is any.
     """
 
     def __init__(self, context: ServerContext, links: PeerLinks) -> None:
-        self._context, self._links = context, links
+        self._context = context
+        self._links = links
         self._channels: dict[tuple[Node, int], Channel] = {}
 
     def ask(self, request: ShardRequest, *, is_write: bool) -> None:
-        node, lane = request.node, WRITES if is_write else READS
-        if request.gathering.query.may_be_long and not is_write:
+        node = request.node
+        lane = WRITES if is_write else READS
+        if request.gather.query.may_be_long and not is_write:
             lane = min(LONG_LANES, key=lambda each: len(self._channels.get((node, each), ())))
         if (node, lane) not in self._channels:
             self._channels[node, lane] = Channel(self._context, self._links, node)

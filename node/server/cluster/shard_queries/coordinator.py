@@ -14,7 +14,11 @@ from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shard_queries.channels import Channels
-from shoal.node.server.cluster.shard_queries.gathering import MAX_RETRY_MS, Gathering, is_working_primary
+from shoal.node.server.cluster.shard_queries.scatter_gather import (
+    MAX_RETRY_MS,
+    ScatterGather,
+    is_working_primary,
+)
 from shoal.node.server.cluster.shard_queries.scope import serves_reads
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_table import CommandTable
@@ -34,7 +38,10 @@ class _Waiting(NamedTuple):
 
 
 class ShardQueries:
-    """This node asks itself over the network too. So every answer passes the same gates."""
+    """Coordinates scatter-gather queries.
+
+    This node asks itself over the network too. So every answer passes the same gates.
+    """
 
     def __init__(
         self,
@@ -44,14 +51,21 @@ class ShardQueries:
         table: CommandTable,
         blocked: BlockedClients,
     ) -> None:
-        self._context, self._view, self._table, self._blocked = context, view, table, blocked
+        self._context = context
+        self._view = view
+        self._table = table
+        self._blocked = blocked
         self._channels = Channels(context, links)
-        self._waiting: dict[Gathering, _Waiting] = {}
+        self._waiting: dict[ScatterGather, _Waiting] = {}
 
     def ask(
         self, session: Session | None, query: ShardQuery, readable: Sequence[bytes], writable: Sequence[bytes]
     ) -> Reply:
-        """Return the reply, or block the client. A timer has no session, and its reply is dropped."""
+        """Start a query on all shards.
+
+        Return the reply if this node alone can answer, or block the client. A timer has no session, and its
+        reply is dropped.
+        """
         context = self._context
         if query.by_slot and not serves_reads(context):
             raise CommandError(CLUSTER_DOWN)
@@ -67,17 +81,18 @@ class ShardQueries:
             answers.is_complete = False
             return query.merge(answers)
         timeout_ms = query.timeout_ms or reply_timeout_ms(context)
-        gathering = Gathering(query, readable, writable, context.keyspace.steady_ms, timeout_ms)
+        gather = ScatterGather(query, readable, writable, context.keyspace.steady_ms, timeout_ms)
         if session is not None and blocked is None:
             self._blocked.block(session, blocked := Blocked(BlockReason.SHARDS))
-        self._waiting[gathering] = _Waiting(session, blocked, self._table.find(list(query.command)).is_write)
-        self._send_due(gathering)
+        self._waiting[gather] = _Waiting(session, blocked, self._table.find(list(query.command)).is_write)
+        self._send_due(gather)
         if len(self._waiting) == 1:
             context.effects.append(AdvanceMigrations())  # from then on, `advance` asks for its next call
         return NO_REPLY
 
     def _can_answer_alone(self, session: Session | None, query: ShardQuery) -> bool:
-        view, myself = self._view, self._view.myself
+        view = self._view
+        myself = self._view.myself
         if not query.by_slot:
             has_peers = any(node.slot_count or is_working_primary(node) for node in view.others())
             return myself.is_primary and not has_peers
@@ -88,22 +103,25 @@ class ShardQueries:
         return session is not None and session.client.readonly and not view.handoffs
 
     def advance(self) -> int | None:
-        """Take the replies and go on. Returns the delay before the next call, or None when idle."""
+        """Process the shards' replies, retry, and finish the queries that are done or overdue.
+
+        Returns the delay before the next call, or None when idle.
+        """
         now_ms = self._context.keyspace.steady_ms
         self._channels.advance()
-        for gathering, waiting in list(self._waiting.items()):
+        for gather, waiting in list(self._waiting.items()):
             if waiting.session is not None and waiting.session.blocked is not waiting.blocked:
-                self._forget(gathering)  # the client has left
+                self._forget(gather)  # the client has left
                 continue
-            gathering.excuse_stall(now_ms)
-            if gathering.query.is_patient and gathering.is_worked_on(now_ms):
-                gathering.deadline_ms = now_ms + reply_timeout_ms(self._context)
-            if now_ms < gathering.deadline_ms:
-                self._send_due(gathering)
-            elif not gathering.is_done:
-                gathering.time_out()
-            if gathering.is_done or now_ms >= gathering.deadline_ms:
-                self._finish(gathering, waiting.session)
+            gather.extend_deadline_after_stall(now_ms)
+            if gather.query.is_patient and gather.is_running_on_shards(now_ms):
+                gather.deadline_ms = now_ms + reply_timeout_ms(self._context)
+            if now_ms < gather.deadline_ms:
+                self._send_due(gather)
+            elif not gather.is_done:
+                gather.time_out()
+            if gather.is_done or now_ms >= gather.deadline_ms:
+                self._finish(gather, waiting.session)
         if not self._waiting:
             return None
         due_ms = min(
@@ -112,24 +130,26 @@ class ShardQueries:
         )
         return min(max(due_ms - now_ms, 1), MAX_RETRY_MS)  # a failover causes no event here
 
-    def _send_due(self, gathering: Gathering) -> None:
-        for request in gathering.next_requests(self._view, self._context.keyspace.steady_ms):
-            self._channels.ask(request, is_write=self._waiting[gathering].is_write)
+    def _send_due(self, gather: ScatterGather) -> None:
+        for request in gather.next_requests(self._view, self._context.keyspace.steady_ms):
+            self._channels.ask(request, is_write=self._waiting[gather].is_write)
 
-    def _forget(self, gathering: Gathering) -> None:
-        del self._waiting[gathering]
-        gathering.is_abandoned = True
+    def _forget(self, gather: ScatterGather) -> None:
+        del self._waiting[gather]
+        gather.is_abandoned = True
 
-    def _finish(self, gathering: Gathering, session: Session | None) -> None:
-        self._forget(gathering)
-        reply = self._reply_to(gathering)
+    def _finish(self, gather: ScatterGather, session: Session | None) -> None:
+        self._forget(gather)
+        reply = self._reply_to(gather)
         if session is not None and reply is not NO_REPLY:
             self._blocked.end_wait(session, reply)
 
-    def _reply_to(self, gathering: Gathering) -> Reply:
-        query, answers = gathering.query, gathering.answers
-        if gathering.error is not None and not (query.allows_partial and (answers or not query.by_slot)):
-            return gathering.error
+    def _reply_to(self, gather: ScatterGather) -> Reply:
+        """Merge the shards' answers into the client's reply, or return the query's error."""
+        query = gather.query
+        answers = gather.answers
+        if gather.error is not None and not (query.allows_partial and (answers or not query.by_slot)):
+            return gather.error
         try:
             return query.merge(answers)
         except CommandError as error:

@@ -17,7 +17,8 @@ COMMAND = b"SHARD-SCOPE"
 MAX_LISTED_KEYS = 100_000
 """A larger open slot is not answered until enough of its keys have moved."""
 
-_OWNED, _ASKING = b"OWNED", b"ASKING"
+_OWNED = b"OWNED"
+_ASKING = b"ASKING"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +53,8 @@ class Scope:
     def covered(self, context: ServerContext) -> int:
         """The slots that this node answers for now: those on which it would run a GET."""
         assert context.cluster is not None
-        view, database = context.cluster.view, context.keyspace.databases[0]
+        view = context.cluster.view
+        database = context.keyspace.databases[0]
         if not (view.myself.is_primary and context.gates.is_primary and serves_reads(context)):
             return 0
         slots = view.myself.slot_bits | (view.importing_bits if self.is_asking else 0)
@@ -70,7 +72,8 @@ class Scope:
         covered = self.covered(context)
         if not self.answered_keys and not _has_keys(context.keyspace.databases[0], ALL_SLOTS ^ covered):
             return None
-        bitmap, answered = bits_to_bitmap(covered), frozenset(self.answered_keys)
+        bitmap = bits_to_bitmap(covered)
+        answered = frozenset(self.answered_keys)
 
         def is_in_scope(key: bytes) -> bool:
             slot = key_slot(key)
@@ -81,7 +84,8 @@ class Scope:
     def answer(self, context: ServerContext, part: Callable[[], Reply]) -> Reply:
         """Return the covered slots; each open one with its target and its keys here; and the answer."""
         assert context.cluster is not None
-        view, database = context.cluster.view, context.keyspace.databases[0]
+        view = context.cluster.view
+        database = context.keyspace.databases[0]
         covered = self.covered(context)
         open_slots: list[Reply] = [
             [slot, view.migrating[slot].id.encode(), list(database.keys_in_slot(slot))]

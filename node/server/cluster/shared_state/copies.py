@@ -2,7 +2,7 @@
 
 How it arises: turning shared state on merges nothing, so earlier users and libraries are local.
 Why it matters: the application would fail on a new shard, or after a failover to a new replica.
-The rule: a node that is in no shard copies them as it catches up, which is before it gets a seat or serves a
+The rule: a node that is in no shard copies them as it catches up, which is before it is placed or serves a
 key. For each name that it lacks, it takes what most primaries have. The copies are local too.
 A node whose configuration has users copies none from the others' configuration. Its own may be the newer one,
 and a user that was taken out of it would be handed from node to node for ever.
@@ -27,6 +27,8 @@ _CONFIGURED = b"configured"
 
 
 class Copies:
+    """Offers this node's unshared users and libraries to new nodes, and adopts those of others."""
+
     def __init__(
         self,
         context: ServerContext,
@@ -35,11 +37,14 @@ class Copies:
         libraries: SharedLibraries,
         configured: Configured,
     ) -> None:
-        self._context, self._store, self._configured = context, store, configured
-        self._users, self._libraries = users, libraries
+        self._context = context
+        self._store = store
+        self._configured = configured
+        self._users = users
+        self._libraries = libraries
 
     def local_records(self) -> list[Record]:
-        """What this node offers. They only have the form of records."""
+        """Return this node's unshared users and libraries, encoded as records for a new node."""
         return [
             Record(*key, 0, DRAFT, _CONFIGURED if self._configured.values.get(key) == value else b"", value)
             for key, value in (self._users.values() | self._libraries.values()).items()
@@ -47,7 +52,10 @@ class Copies:
         ]
 
     def take(self, offers: Sequence[Sequence[Record]]) -> None:
-        """Each offer is one node's local records. At least half of them must have a name."""
+        """Copy the users and libraries that we lack and that at least half of the offers contain.
+
+        Each offer is one node's `local_records`. The most common version of a name wins.
+        """
         own = {*self._store.records.entries, *self._users.values(), *self._libraries.values()}
         versions: dict[Key, Counter[Record]] = {}
         for record in sorted(record for offer in offers for record in offer if record.key not in own):
@@ -60,18 +68,20 @@ class Copies:
             self.apply()
             self._context.log(Level.NOTICE, f"Copied from other nodes: {describe([c.key for c in copies])}")
         if left := sorted(versions.keys() - {copy.key for copy in copies}):
-            cure = "If it needs them, share them with ACL SETUSER or FUNCTION LOAD REPLACE"
-            self._context.log(Level.WARNING, f"This node lacks the local {describe(left)} of others. {cure}")
+            remedy = "If it needs them, share them with ACL SETUSER or FUNCTION LOAD REPLACE"
+            self._context.log(
+                Level.WARNING, f"This node lacks the local {describe(left)} of others. {remedy}"
+            )
 
     def _is_wanted(self, copy: Record) -> bool:
-        """A record or this node's own configuration comes first."""
+        """Whether to use a copy. A shared record or this node's own configuration takes precedence."""
         if copy.kind not in (USER, LIBRARY) or not copy.value or copy.key in self._store.records.entries:
             return False
         own = self._configured.values.get(copy.key)
         return not own or (copy.name == DEFAULT and self._users.may_replace_default(own, copy))
 
     def apply(self) -> None:
-        """A copy follows the edits of the file that it came from."""
+        """Activate the copied users and libraries. A copy follows the edits of the file that it came from."""
         copies = list(filter(self._is_wanted, self._store.notes.values()))
         receipts = latest_receipts(self._store) if copies else {}
         self._users.apply(

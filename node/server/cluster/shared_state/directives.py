@@ -29,7 +29,7 @@ class SharedDirectives:
         self._context = context
 
     def values(self) -> dict[Key, Value]:
-        """All that can be shared, as they are in force."""
+        """Return the current value of every directive that can be shared."""
         in_force = vars(self._context.config)  # it lacks the directives that were declared after it was made
         return {
             (DIRECTIVE, each.name.encode()): _value_of(each.show(in_force.get(each.attribute, each.default)))
@@ -38,7 +38,9 @@ class SharedDirectives:
         }
 
     def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
-        """Set the values here first, because only that shows whether they work. Raises ChangeError.
+        """Plan CLUSTER CONFIG-SET.
+
+        The values are set here first, because only that validates them. Raises ChangeError.
 
         The arguments may set only a part of a value. The record has all of it.
         """
@@ -49,6 +51,7 @@ class SharedDirectives:
         return OK
 
     def apply(self, records: Sequence[Record]) -> None:
+        """Set directives from their records, and log those that this node cannot set."""
         for record in records:
             name = record.name.decode("utf-8", "replace")
             try:

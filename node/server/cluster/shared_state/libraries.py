@@ -23,8 +23,12 @@ LIBRARY = b"library"
 
 
 class SharedLibraries:
+    """Ballots FUNCTION commands into shared changes, and keeps the loaded libraries equal to the records."""
+
     def __init__(self, context: ServerContext, functions: Functions, propagation: Propagation) -> None:
-        self._context, self._functions, self._propagation = context, functions, propagation
+        self._context = context
+        self._functions = functions
+        self._propagation = propagation
         self.records: dict[bytes, Record] = {}
         self._copies: dict[bytes, bytes] = {}
         """The code of other nodes' local libraries. One is loaded if its name is free."""
@@ -36,6 +40,7 @@ class SharedLibraries:
     # --- commands ----------------------------------------------------------------------------------
 
     def load(self, code: bytes, edit: Edit, *, replace: bool) -> Reply:
+        """Plan FUNCTION LOAD: validate the library, and add it to `edit`."""
         name, _ = split_header(code)
         if not edit.repeats(LIBRARY, name):
             self._functions.with_loaded(code, replace=replace)
@@ -43,6 +48,7 @@ class SharedLibraries:
         return name
 
     def delete(self, name: bytes, edit: Edit) -> Reply:
+        """Plan FUNCTION DELETE: check that the library exists, and add its deletion to `edit`."""
         if not edit.repeats(LIBRARY, name):
             if name not in self._wanted():  # or else it may only have lost a function to a newer library
                 self._functions.without(name)
@@ -50,6 +56,7 @@ class SharedLibraries:
         return OK
 
     def restore(self, codes: Iterable[bytes], edit: Edit, *, flush: bool, replace: bool) -> Reply:
+        """Plan FUNCTION RESTORE or FLUSH: validate the libraries, and add the changes to `edit`."""
         named = [(split_header(code)[0], code) for code in codes]
         if flush or not all(edit.repeats(LIBRARY, name) for name, _ in named):
             self._functions.with_restored([code for _, code in named], flush=flush, replace=replace)
@@ -64,15 +71,16 @@ class SharedLibraries:
     def apply(self, records: Sequence[Record]) -> None:
         self.records |= {record.name: record for record in records}
         self._matching = None
-        self.match_records()
+        self.reconcile()
 
     def values(self) -> dict[Key, Value]:
         return {(LIBRARY, name): (each.code,) for name, each in self._functions.libraries.items()}
 
     def set_copies(self, copies: dict[bytes, bytes]) -> None:
         if copies != self._copies:
-            self._copies, self._matching = copies, None
-            self.match_records()
+            self._copies = copies
+            self._matching = None
+            self.reconcile()
 
     @property
     def has_any(self) -> bool:
@@ -85,26 +93,32 @@ class SharedLibraries:
 
     @property
     def may_write(self) -> bool:
-        """A primary that may have been replaced must not add to its replication stream."""
-        gates, cluster = self._context.gates, self._context.cluster
+        """Whether this node may change its libraries now.
+
+        A primary that may have been replaced must not add to its replication stream.
+        """
+        gates = self._context.gates
+        cluster = self._context.cluster
         if cluster is None or not (self.are_current and gates.is_primary and cluster.view.myself.is_primary):
             return False
         if gates.loading or gates.is_script_suspended or gates.pause.until_ms:
             return False
         myself = cluster.view.myself
-        return not (myself.slot_count and myself.replicas) or (
-            gates.cluster_ok and not gates.durability_problem
-        )
+        can_be_replaced = myself.slot_count and myself.replicas
+        return not can_be_replaced or (gates.cluster_ok and not gates.durability_problem)
 
     @property
     def is_due(self) -> bool:
+        """Whether the libraries may differ from the records, and can be reconciled now."""
         return self._matching is not self._context.keyspace.functions and self.may_write
 
-    def match_records(self) -> None:
+    def reconcile(self) -> None:
+        """Load and delete libraries until they match the records, and propagate those changes."""
         if not (self.has_any and self.is_due):
             return
         changes = self._context.keyspace.changes
-        wanted, present = self._wanted(), self._functions.libraries
+        wanted = self._wanted()
+        present = self._functions.libraries
         self._delete(
             [name for name in present if name in self.records and present[name].code != wanted.get(name)]
         )
@@ -124,7 +138,7 @@ class SharedLibraries:
         return {record.name: record.value[0] for record in records if record.value}
 
     def _load_in_order(self, wanted: dict[bytes, bytes]) -> None:
-        """Two nodes have taken libraries with the same function at once. The newer must win everywhere."""
+        """Reload all libraries, newest first, so that all nodes resolve a clash of function names alike."""
         own = {name: each.code for name, each in self._functions.libraries.items() if name not in wanted}
         self._functions.flush()
         self._propagate(b"FLUSH")
@@ -142,7 +156,10 @@ class SharedLibraries:
             self._propagate(b"DELETE", name)
 
     def _load(self, codes: Sequence[bytes]) -> CommandError | None:
-        """All or none. One by one, thousands would stall the node for seconds."""
+        """Load all these libraries or none, and return the error.
+
+        One by one, thousands would stall the node for seconds.
+        """
         try:
             if codes:
                 self._functions.restore(codes, flush=False, replace=True)

@@ -32,7 +32,7 @@ from shoal.node.server.cluster.peer_links import (
     printable,
     reply_timeout_ms,
 )
-from shoal.node.server.cluster.shard_queries.gathering import address_of
+from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.cluster.shared_state.records import Key, Record, decode
 from shoal.node.server.cluster.shared_state.store import Store
 from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
@@ -87,6 +87,8 @@ class Peer:
 
 
 class Peers:
+    """Runs anti-entropy with the other nodes, and tracks whether a quorum has our records."""
+
     def __init__(
         self,
         context: ServerContext,
@@ -95,11 +97,16 @@ class Peers:
         store: Store,
         local_records: Callable[[], list[Record]],
     ) -> None:
-        self._context, self._view, self._links, self._store = context, view, links, store
+        self._context = context
+        self._view = view
+        self._links = links
+        self._store = store
         self._peers: dict[Node, Peer] = {}
-        self._local_records, self.wants_local = local_records, False
+        self._local_records = local_records
+        self.wants_local = False
         self._round = 0
-        self._version, self._calm_at_ms = store.records.version, 0
+        self._version = store.records.version
+        self._background_sync_at_ms = 0
 
     @property
     def logins(self) -> set[Login]:
@@ -115,9 +122,13 @@ class Peers:
                 peer.local = None
         return [offers[node] for node in chosen]
 
-    def _groups(self) -> Groups:
-        """Our voters, or those of a peer in this round that also counts nodes which we cannot reach."""
-        view, own = self._view, self._view.voter_groups
+    def _voter_groups(self) -> Groups:
+        """Return the voter sets that each need a majority.
+
+        They are ours, unless a peer in this round knows further voters which we cannot reach.
+        """
+        view = self._view
+        own = self._view.voter_groups
         if view.voters.is_primaries and view.assigned_bits != ALL_SLOTS:
             for peer in self._peers.values():
                 if peer.heard == self._round and len(peer.groups) == 1 and own[0] < peer.groups[0]:
@@ -126,12 +137,13 @@ class Peers:
                         return peer.groups
         return own
 
-    def _voters(self) -> bytes:
-        return sha256(_encode_groups(self._groups())).digest()
+    def _voters_digest(self) -> bytes:
+        return sha256(_encode_groups(self._voter_groups())).digest()
 
     # --- rounds ------------------------------------------------------------------------------------
 
     def begin_round(self, changed: Iterable[Key] = ()) -> None:
+        """Start a round that asks all peers at once, and sends them the `changed` records."""
         self._round += 1
         for peer in self._peers.values():
             peer.retry_at_ms = peer.failures = 0
@@ -139,29 +151,30 @@ class Peers:
 
     def has_heard_majority(self) -> bool:
         """Whether this node has all records that a majority had when the round began."""
-        voters = self._voters()
+        voters = self._voters_digest()
         return self._is_majority(lambda peer: peer.heard == self._round and peer.voters in (voters, None))
 
     def has_majority_saved(self, version: int) -> bool:
-        """The same, and a majority has saved this version of our table."""
-        voters = self._voters()
+        """Whether a majority has answered in this round, and has saved this version of our table."""
+        voters = self._voters_digest()
         return self._is_majority(
             lambda peer: self._has_saved(peer, version) and peer.voters == voters,
             counts_myself=not self._store.save_error,
         )
 
     def has_answered(self, node_id: bytes) -> bool:
-        """In the last round."""
+        """Whether a node that shares its state has answered in the current round."""
         heard = (peer for peer in self._peers.values() if peer.heard == self._round and peer.voters)
         return any(peer.node.id.encode() == node_id for peer in heard)
 
     def may_get_majority(self) -> bool:
-        """False if waiting would be in vain."""
+        """Whether a majority is still possible without the voters that fail or refuse."""
         refusing = {node for node, peer in self._peers.items() if peer.refuses and peer.tried == self._round}
         view = self._view
         return not view.size or view.is_majority_where(lambda node: not (node.is_failing or node in refusing))
 
     def awaits_stragglers(self, version: int) -> bool:
+        """Whether a working peer that lacks this version still has time to answer."""
         since_ms = self._context.keyspace.steady_ms - STRAGGLER_MS
         return any(
             peer.request is not None and peer.request.sent_ms > since_ms and not node.is_failing
@@ -171,7 +184,8 @@ class Peers:
 
     def describe_missing(self, version: int = ANY_VERSION) -> str:
         """Name a few of the nodes that have not saved this version, each with the reason."""
-        voters, problems = self._voters(), []
+        voters = self._voters_digest()
+        problems = []
         if self._store.save_error:
             problems.append(f"this node cannot save: {self._store.save_error}")
         for node, peer in self._peers.items():
@@ -187,7 +201,7 @@ class Peers:
     def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
         ids = {node.id for node, peer in self._peers.items() if counts(peer)}
         ids |= {self._view.myself.id} if counts_myself else set()
-        return is_joint_majority(self._groups(), ids)
+        return is_joint_majority(self._voter_groups(), ids)
 
     # --- exchanges ---------------------------------------------------------------------------------
 
@@ -207,15 +221,19 @@ class Peers:
             if peer.request is None and peer.link and (peer.link.error or now_ms >= peer.ended_ms + QUIET_MS):
                 self._disconnect(peer)
         if (version := self._store.records.version) != self._version:
-            self._version, self._calm_at_ms = version, now_ms + QUIET_MS
-        voters, delays = self._voters(), []
+            self._version = version
+            self._background_sync_at_ms = now_ms + QUIET_MS
+        voters = self._voters_digest()
+        delays = []
         for node, peer in self._peers.items():
             is_wanted = is_in_round and not (self._has_saved(peer, version) and peer.voters == voters)
             if (is_wanted or peer.holds < version) and peer.request is None and _is_reachable(node):
-                due_ms = peer.retry_at_ms if is_in_round else max(peer.retry_at_ms, self._calm_at_ms)
+                due_ms = (
+                    peer.retry_at_ms if is_in_round else max(peer.retry_at_ms, self._background_sync_at_ms)
+                )
                 if now_ms >= due_ms:
                     self._ask(peer, now_ms)
-                    self._calm_at_ms = max(self._calm_at_ms, now_ms + POLL_MS)
+                    self._background_sync_at_ms = max(self._background_sync_at_ms, now_ms + POLL_MS)
                 else:
                     delays.append(due_ms - now_ms)
             if peer.link is not None:
@@ -228,6 +246,7 @@ class Peers:
         self._peers.clear()
 
     def _follow_view(self) -> None:
+        """Add and remove peers to match the cluster's membership."""
         for node in [node for node in self._peers if self._view.nodes.get(node.id) is not node]:
             self._disconnect(self._peers.pop(node))
         for node in self._view.others():
@@ -240,6 +259,7 @@ class Peers:
             peer.link = None
 
     def _ask(self, peer: Peer, now_ms: int) -> None:
+        """Send SHARED-SYNC with our digest and the records that the peer lacks."""
         if peer.link is None:
             # A refused login is no error: a node that lacks our user may let us in as its default user.
             peer.link = self._links.connect(peer.node)
@@ -254,53 +274,74 @@ class Peers:
         peer.lacks.clear()
 
     def _first_part(self, encoded: Sequence[bytes]) -> Sequence[bytes]:
-        """As many as fit in one command, and at least one. The reply shows that the peer lacks the rest."""
+        """Return as many records as fit in one command, and at least one.
+
+        The reply shows that the peer lacks the rest.
+        """
         ends = list(accumulate(map(len, encoded)))
         return encoded[: max(1, bisect(ends, self._context.config.client_query_buffer_limit // 2))]
 
     def _read(self, peer: Peer, request: Request, now_ms: int) -> None:
+        """End a pending request on a reply, error or timeout, and set the backoff for the next."""
         assert peer.link is not None
         replies = peer.link.input
         if replies:
-            self._take(peer, request, replies.popleft())
+            self._handle_reply(peer, request, replies.popleft())
         elif peer.link.error is not None:
             self._fail(peer, f"is unreachable: {peer.link.error}")
         elif now_ms > request.sent_ms + reply_timeout_ms(self._context):
             self._fail(peer, "does not answer")
         else:
             return
-        peer.request, peer.tried, peer.ended_ms = None, request.round, now_ms
-        peer.failures = peer.failures + 1 if peer.problem or peer.voters != self._voters() else 0
-        peer.retry_at_ms = peer.failures and now_ms + min(POLL_MS * peer.failures, MAX_RETRY_MS)
+        peer.request = None
+        peer.tried = request.round
+        peer.ended_ms = now_ms
+        if peer.problem or peer.voters != self._voters_digest():
+            peer.failures += 1
+            peer.retry_at_ms = now_ms + min(POLL_MS * peer.failures, MAX_RETRY_MS)
+        else:
+            peer.failures = 0
+            peer.retry_at_ms = 0
 
-    def _take(self, peer: Peer, request: Request, reply: Any) -> None:
+    def _handle_reply(self, peer: Peer, request: Request, reply: Any) -> None:
+        """Merge the records in a peer's reply, and note which of ours it lacks."""
         if isinstance(reply, hiredis.ReplyError):
-            self._take_error(peer, request, str(reply))
+            self._handle_error(peer, request, str(reply))
             return
         try:
             voters, (user, password), save_error, body, *more = reply
             groups, local = (_decode_groups(more[0]), decode(more[1])) if more else ((), None)
             theirs = None if body is None else decode(body)
-            login, problem = Login(user, password), save_error and f"cannot save: {printable(save_error)}"
+            login = Login(user, password)
+            problem = save_error and f"cannot save: {printable(save_error)}"
         except (TypeError, ValueError, IndexError):
             self._fail(peer, "has sent an invalid answer")
             return
-        peer.heard, peer.holds, peer.refuses = request.round, request.version, False
+        peer.heard = request.round
+        peer.holds = request.version
+        peer.refuses = False
         if more or voters != peer.voters:
             peer.groups = groups
         if more and self.wants_local:
             peer.local = local
-        peer.voters, peer.login, peer.problem = voters, login if user else None, problem or ""
+        peer.voters = voters
+        peer.login = login if user else None
+        peer.problem = problem or ""
         if theirs is not None:
             self._store.adopt(theirs)
-            records, held = self._store.records, set(theirs)
+            records = self._store.records
+            held = set(theirs)
             lacking = {key: each.version for key, each in records.entries.items() if each.record not in held}
-            peer.lacks, peer.holds = set(lacking), min(lacking.values(), default=records.version + 1) - 1
+            peer.lacks = set(lacking)
+            peer.holds = min(lacking.values(), default=records.version + 1) - 1
 
-    def _take_error(self, peer: Peer, request: Request, text: str) -> None:
+    def _handle_error(self, peer: Peer, request: Request, text: str) -> None:
+        """Record a peer's error. One without shared state counts as heard, since it has no records."""
         if text.startswith((IS_OFF, "ERR unknown command")):
             self._fail(peer, "does not have cluster-shared-state yes", refuses=True)
-            peer.heard, peer.holds, peer.voters = request.round, request.version, None
+            peer.heard = request.round
+            peer.holds = request.version
+            peer.voters = None
         elif text.startswith(DENIALS):
             self._fail(peer, f"{DENIED}: {printable(text)}", refuses=True)
         else:
@@ -309,14 +350,16 @@ class Peers:
     def _fail(self, peer: Peer, problem: str, *, refuses: bool = False) -> None:
         if refuses and problem != peer.problem:
             self._context.log(Level.NOTICE, f"Nothing is shared with {address_of(peer.node)}: it {problem}")
-        peer.problem, peer.refuses = problem, refuses
+        peer.problem = problem
+        peer.refuses = refuses
         self._disconnect(peer)
 
     # --- the other side ----------------------------------------------------------------------------
 
     def answer(self, sender: bytes, receiver: bytes, digest: bytes, encoded: Iterable[bytes]) -> Reply:
         """Reply to SHARED-SYNC. The former peers of a node that was reset still ask. Raises ValueError."""
-        store, view = self._store, self._view
+        store = self._store
+        view = self._view
         if receiver != view.myself.id.encode() or sender.decode("latin-1") not in view.nodes:
             raise ValueError("The nodes do not know each other")
         store.adopt(decode(b"".join(encoded)))
@@ -341,5 +384,5 @@ def _decode_groups(data: bytes) -> Groups:
 
 
 def _is_reachable(node: Node) -> bool:
-    """A primary that has returned keeps its FAIL flag for a while."""
+    """Whether a node is worth contacting. A primary that has returned keeps its FAIL flag for a while."""
     return not (node.handshake or node.noaddr) and (node.connected or not node.is_failing)

@@ -24,13 +24,15 @@ _MOST_DESCRIBED = 20
 
 
 def describe(keys: Sequence[Key]) -> str:
-    """For the log."""
+    """Format the first few keys for a log line."""
     texts = [f"{kind.decode('latin-1')} {name.decode('utf-8', 'replace')!r}" for kind, name in keys]
     more = len(texts) - _MOST_DESCRIBED
     return ", ".join(texts[:_MOST_DESCRIBED]) + (f" and {more} more" if more > 0 else "")
 
 
 class Record(NamedTuple):
+    """The versioned value of one user, library or directive: a last-writer-wins register."""
+
     kind: bytes
     name: bytes
     counter: int
@@ -47,6 +49,7 @@ class Record(NamedTuple):
 
     @property
     def rank(self) -> tuple[int, bool, Record]:
+        """The sort key that decides which of two records for a name wins."""
         return self.counter, not self.value, self
 
     def encode(self) -> bytes:
@@ -55,7 +58,8 @@ class Record(NamedTuple):
 
 def decode(data: bytes) -> list[Record]:
     """Read a sequence of encoded records. Raises ValueError."""
-    reader, records = hiredis.Reader(), []
+    reader = hiredis.Reader()
+    records = []
     reader.feed(data)
     try:
         while (words := reader.gets()) is not False:
@@ -88,7 +92,7 @@ class Records:
 
     @property
     def digest(self) -> bytes:
-        """Equal for equal tables, in whichever order their records came."""
+        """A hash of all records that does not depend on their order."""
         return b"%x" % self._digest
 
     def get(self, key: Key) -> Record | None:
@@ -103,13 +107,17 @@ class Records:
             if record.rank <= old.record.rank:
                 return False
             self._toggle(old.encoded)
-        self.counter, self.version = max(self.counter, record.counter), self.version + 1
+        self.counter = max(self.counter, record.counter)
+        self.version = self.version + 1
         new = self.entries[record.key] = Entry(record, record.encode(), self.version)
         self._toggle(new.encoded)
         return True
 
     def clear(self) -> None:
-        self.entries, self.counter, self._digest = {}, 0, 0
+        self.entries = {}
+        self.counter = 0
+        self._digest = 0
 
     def _toggle(self, encoded: bytes) -> None:
+        """Add a record to the XOR digest, or remove it."""
         self._digest ^= int.from_bytes(sha256(encoded).digest())

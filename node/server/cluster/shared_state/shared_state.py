@@ -3,7 +3,7 @@
 How it arises: each change reaches only the nodes that work at that time.
 Why it matters: a node that has missed a deletion would let the user in, or revive it with its next change.
 The rule: a node that starts serves no key until a majority of the voters has told it their records. A change
-first gets this node the turn (see turns.py), and with it a majority's records. Then the command runs, with a
+first wins a ballot (see ballots.py), and with it a majority's records. Then the command runs, with a
 greater counter than any of them has. The reply comes when a majority has saved the result.
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
 A failover or a lost disk can take the shared node away, so each round also waits for all other working nodes.
@@ -24,6 +24,7 @@ from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
+from shoal.node.server.cluster.shared_state.ballots import BALLOT, BALLOT_KEY, Ballots
 from shoal.node.server.cluster.shared_state.configured import RECEIPT, Configured
 from shoal.node.server.cluster.shared_state.copies import Copies
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
@@ -31,7 +32,6 @@ from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibr
 from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, STRAGGLER_MS, Peers
 from shoal.node.server.cluster.shared_state.records import Key, Record
 from shoal.node.server.cluster.shared_state.store import DRAFT, Edit, Store
-from shoal.node.server.cluster.shared_state.turns import TURN, TURN_KEY, Turns
 from shoal.node.server.cluster.shared_state.users import USER, SharedUsers
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.jobs.schedule import NEVER
@@ -63,7 +63,10 @@ class Change(NamedTuple):
 
 
 class SharedState:
-    """One per server. It does nothing without `cluster-shared-state yes`."""
+    """Replicates users, libraries and directives to all nodes.
+
+    It does nothing without `cluster-shared-state yes`.
+    """
 
     _view: ClusterView
     peers: Peers
@@ -77,15 +80,17 @@ class SharedState:
         propagation: Propagation,
         blocked: BlockedClients,
     ) -> None:
-        self._context, self._blocked, self._stream = context, blocked, propagation.stream
+        self._context = context
+        self._blocked = blocked
+        self._stream = propagation.stream
         self.users = SharedUsers(
             context, acl, lambda: self.peers.logins, lambda key: self.configured.newer_edit(key)
         )
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
-        self.store = Store(context, {**appliers, TURN: self._follow_turn, RECEIPT: self._follow_receipts})
-        self._turns = Turns(self.store)
+        self.store = Store(context, {**appliers, BALLOT: self._on_ballot, RECEIPT: self._on_receipts})
+        self._ballots = Ballots(self.store)
         self.configured = Configured(context, self.store, self.users, self.directives)
         self._copies = Copies(context, self.store, self.users, self.libraries, self.configured)
         self.is_on = self.has_caught_up = False
@@ -98,37 +103,44 @@ class SharedState:
     # --- starting and stopping ---------------------------------------------------------------------
 
     def start(self) -> None:
-        """Call this before any client is served or data is loaded. Raises DirectiveError."""
+        """Load the saved state.
+
+        Call this before any client is served or data is loaded. Raises DirectiveError.
+        """
         self.configured.read_users()
         if self._context.config.cluster_shared_state:
             self._turn_on()
-            self._context.gates.awaits_records, self._context.gates.records_due_ms = True, NEVER
+            self._context.gates.awaits_records = True
+            self._context.gates.records_due_ms = NEVER
 
     def join(self, view: ClusterView, links: PeerLinks) -> None:
-        """Call this once the cluster's state machine runs."""
-        self._view, self.peers = (
-            view,
-            Peers(self._context, view, links, self.store, self._copies.local_records),
-        )
+        """Begin to exchange records. Call this once the cluster's state machine runs."""
+        self._view = view
+        self.peers = Peers(self._context, view, links, self.store, self._copies.local_records)
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
-        self._context.gates.awaits_records, self._context.gates.records_due_ms = False, 0
+        self._context.gates.awaits_records = False
+        self._context.gates.records_due_ms = 0
         if self.is_on:
             self._begin()
         self._apply_config()
 
     def _turn_on(self) -> None:
+        """Enable sharing. The first time, load and apply the saved state."""
         try:
             if not self._has_loaded:
                 self.store.load()
                 self.store.apply_all(instead=self.configured.find_edits())
                 self._copies.apply()
         except (OSError, ValueError) as error:
-            cure = "Delete it to fetch the shared state from the other nodes"
-            raise DirectiveError(f"Cannot read {self.store.file}: {error}. {cure}") from None
+            remedy = "Delete it to fetch the shared state from the other nodes"
+            raise DirectiveError(f"Cannot read {self.store.file}: {error}. {remedy}") from None
         self.is_on = self._has_loaded = self._context.gates.shares_state = True
 
     def _apply_config(self) -> None:
-        """A node that gets the directive while it runs goes on serving, as it did a moment ago."""
+        """Follow a change of `cluster-shared-state`.
+
+        A node that gets the directive while it runs goes on serving, as it did a moment ago.
+        """
         if self._context.config.cluster_shared_state and not self.is_on:
             self._turn_on()
             self.has_caught_up = self._view.size > 0
@@ -140,6 +152,7 @@ class SharedState:
             self._wake()
 
     def _begin(self) -> None:
+        """Start to catch up. Records that were saved under another node ID become drafts first."""
         if self.store.owner not in (b"", self._view.myself.id.encode()):  # nodes.conf was lost
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, LIBRARY])
             self._forget_notes()
@@ -148,7 +161,8 @@ class SharedState:
         self.store.owner = self._view.myself.id.encode()
         self.configured.save()
         self.peers.wants_local = self._view.myself.is_primary and not self._view.myself.owns_slots
-        self._catch_up, self._was_primary = self._catching_up(), self._view.myself.is_primary
+        self._catch_up = self._run_catch_up()
+        self._was_primary = self._view.myself.is_primary
         self.follow_cluster()
 
     def _forget_notes(self) -> None:
@@ -156,9 +170,10 @@ class SharedState:
         self.libraries.set_copies({})
 
     def leave_cluster(self) -> None:
-        """After a reset, which may keep the node's id."""
+        """Turn the cluster's records into local drafts after a reset, which may keep the node's ID."""
         if self._has_loaded:
-            self.store.owner, self.has_caught_up = self._view.myself.id.encode(), False
+            self.store.owner = self._view.myself.id.encode()
+            self.has_caught_up = False
             # A node that is out for good keeps no more libraries than its dataset has.
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, *([] if self._view.was_reset else [LIBRARY])])
             self.libraries.keep_only(self.store.drafts)
@@ -168,28 +183,32 @@ class SharedState:
             self._begin()
 
     def follow_cluster(self) -> None:
-        """Call this when the topology has changed, and with each tick."""
+        """React to a reset or promotion, and schedule pending work.
+
+        Call this when the topology has changed, and with each tick.
+        """
         if not self.is_on:
             return
         if self.store.owner != self._view.myself.id.encode():
             self.leave_cluster()
-        is_primary, was_primary = self._view.myself.is_primary, self._was_primary
+        is_primary = self._view.myself.is_primary
+        was_primary = self._was_primary
         if is_primary and not was_primary:
-            self._catch_up = self._catching_up()
+            self._catch_up = self._run_catch_up()
         self._was_primary = is_primary
         if self._catch_up is None and self.peers.wants_local:
             if offers := self.peers.take_local():
                 self._copies.take(offers)
             self.peers.wants_local &= is_primary and not self._view.myself.owns_slots
         self.libraries.are_current = is_primary and (self._catch_up is None or self._is_alone)
-        self.libraries.match_records()
+        self.libraries.reconcile()
         self._update_gates()
         if self.store.save_error:
             self.store.save()
         if not self._changes:
-            self._turns.end()  # one from before a restart
+            self._ballots.end()  # one from before a restart
             if self.configured.has_work and self._context.keyspace.steady_ms >= self._edits_due_ms:
-                self._changes.append(self._sharing_edits())
+                self._changes.append(self._share_edits())
                 self._wake()
         if (self._catch_up is not None and self._view.size) or self.peers.has_work:
             self._wake()
@@ -197,27 +216,33 @@ class SharedState:
     @property
     def _is_alone(self) -> bool:
         """Whether this node has no cluster, and will not find one by itself."""
-        view, cluster = self._view, self._context.cluster
+        view = self._view
+        cluster = self._context.cluster
         return len(view.nodes) == 1 and not view.size and cluster is not None and cluster.stays_aside
 
     def _update_gates(self) -> None:
-        """Without voters, there is nothing to catch up with, and no key to serve."""
-        context, gates = self._context, self._context.gates
+        """Hold commands on keys until this node has caught up, and release them afterwards.
+
+        Without voters, there is nothing to catch up with, and no key to serve.
+        """
+        context = self._context
+        gates = self._context.gates
         assert context.cluster is not None
         context.cluster.settings.awaits_records = is_behind = self.is_on and not self.has_caught_up
         if is_behind and self._view.size and not gates.awaits_records:
             gates.awaits_records = True
             gates.records_due_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
         elif gates.awaits_records and not (is_behind and self._view.size):
-            gates.awaits_records, gates.records_due_ms = False, 0
+            gates.awaits_records = False
+            gates.records_due_ms = 0
             self._has_held_clients = True
             self._wake()
 
-    def _follow_turn(self, claims: Sequence[Record]) -> None:
+    def _on_ballot(self, claims: Sequence[Record]) -> None:
         if self._changes:
             self._wake()
 
-    def _follow_receipts(self, receipts: Sequence[Record]) -> None:
+    def _on_receipts(self, receipts: Sequence[Record]) -> None:
         self._copies.apply()
 
     def _wake(self) -> None:
@@ -226,7 +251,10 @@ class SharedState:
     # --- progress ----------------------------------------------------------------------------------
 
     def advance(self) -> int | None:
-        """Take the replies and go on. Returns the delay before the next call, or None when idle."""
+        """Run the oldest pending change, or else the catch-up or background anti-entropy.
+
+        Returns the delay before the next call, or None when idle.
+        """
         if self._has_held_clients:
             self._has_held_clients = False
             self._blocked.resume_paused()
@@ -236,7 +264,7 @@ class SharedState:
         if self._context.gates.is_script_suspended:
             return POLL_MS
         while True:
-            steps = self._changes[0] if self._changes else self._catch_up if self._view.size else None
+            steps = self._current_steps()
             if steps is None:
                 return self.peers.advance(is_in_round=False)
             if next(steps, True) is None:
@@ -244,7 +272,13 @@ class SharedState:
             if self._changes and steps is self._changes[0]:
                 self._changes.popleft()
 
-    def _catching_up(self) -> Steps:
+    def _current_steps(self) -> Steps | None:
+        if self._changes:
+            return self._changes[0]
+        return self._catch_up if self._view.size else None
+
+    def _run_catch_up(self) -> Steps:
+        """Fetch the records of a quorum, and of all other nodes that answer in time."""
         gates = self._context.gates
         self.peers.begin_round()
         while True:
@@ -252,16 +286,19 @@ class SharedState:
             if self.peers.has_heard_majority() and not self.peers.awaits_stragglers(ANY_VERSION):
                 break
             if 0 < gates.records_due_ms <= self._context.keyspace.steady_ms:
-                gates.records_due_ms, missing = 0, self.peers.describe_missing(ANY_VERSION)
+                gates.records_due_ms = 0
+                missing = self.peers.describe_missing(ANY_VERSION)
                 self._context.log(Level.WARNING, f"No keys are served until a majority answers: {missing}")
             yield
         self._end_catch_up()
 
     def _end_catch_up(self) -> None:
-        self.store.settle_drafts(is_founder=self._view.myself.owns_slots)
+        """Resolve drafts and configuration edits against the fetched records, and begin to serve."""
+        self.store.settle_drafts(is_initial_primary=self._view.myself.owns_slots)
         self.libraries.keep_only(self.store.records.entries)
         self.configured.review()
-        self.has_caught_up, self._catch_up = True, None
+        self.has_caught_up = True
+        self._catch_up = None
         self.follow_cluster()
 
     # --- changes -----------------------------------------------------------------------------------
@@ -271,7 +308,8 @@ class SharedState:
         if not session.can_wait:
             raise CommandError(SHARED_IN_TRANSACTION)
         self._blocked.block(session, wait := AwaitsMajority(BlockReason.SHARDS))
-        entry, user = session.last_entry, session.user
+        entry = session.last_entry
+        user = session.user
         assert entry is not None
         login = None if self.has_caught_up else self.users.copy_of(user)
 
@@ -281,25 +319,28 @@ class SharedState:
             return plan(edit)
 
         change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms, self._is_alone)
-        self._changes.append(self._answering(session, wait, change))
+        self._changes.append(self._run_client_change(session, wait, change))
         self._wake()
         return NO_REPLY
 
     def check_config_set(self, names: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """Raises ChangeError."""
+        """Raise ChangeError if CONFIG SET requirepass conflicts with the shared default user."""
         for name, value in zip(names, values, strict=True):
             if name.lower() == b"requirepass":
                 self.users.check_requirepass(value, self.store.records.get((USER, DEFAULT)))
 
-    def _answering(self, session: Session, wait: AwaitsMajority, change: Change) -> Steps:
-        """The change goes on if its client leaves. Without the directive, it would have run by then."""
+    def _run_client_change(self, session: Session, wait: AwaitsMajority, change: Change) -> Steps:
+        """Run a client's change, and send its reply.
+
+        The change goes on if its client leaves. Without the directive, it would have run by then.
+        """
         edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
         reply: Reply
         try:
-            reply = yield from self._changing(change, edit)
+            reply = yield from self._commit(change, edit)
         except CommandError as error:
             reply = error
-        yield from self._ending_turn()
+        yield from self._end_ballot()
         if session.blocked is wait:
             if change.is_write:
                 session.write_offset = self._stream.history.offset
@@ -307,23 +348,29 @@ class SharedState:
             if wait.must_close:
                 session.close_after_reply()
 
-    def _sharing_edits(self) -> Steps:
+    def _share_edits(self) -> Steps:
+        """Share the edits to this node's configuration as one change. Schedule a retry if that fails."""
         keyspace = self._context.keyspace
         change = Change(self.configured.share, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
         try:
-            yield from self._changing(change, Edit(self.store, b""))
+            yield from self._commit(change, Edit(self.store, b""))
         except CommandError as error:
             if not self._edits_due_ms:
                 self._context.log(Level.WARNING, f"The edited configuration is not shared yet: {error}")
             self._edits_due_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
         else:
             self.configured.note_receipts()
-        yield from self._ending_turn()
+        yield from self._end_ballot()
 
-    def _changing(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
-        store, claim = self.store, None
+    def _commit(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
+        """Win a ballot, run the change's plan, and wait until a quorum has saved its records.
+
+        A node without a cluster saves them as drafts instead.
+        """
+        store = self.store
+        claim = None
         if not (change.is_local and self._is_alone):
-            claim = yield from self._taking_turn(change.sent_ms)
+            claim = yield from self._win_ballot(change.sent_ms)
         if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
         reply = change.plan(edit)
@@ -336,37 +383,40 @@ class SharedState:
             store.adopt(written := edit.records(claim.counter, claim.author))
             version = store.records.version
             yield from self._round(edit.values, self._context.keyspace.steady_ms, UNCERTAIN)
-            if self._turns.is_overtaken(claim, written):
+            if self._ballots.is_overtaken(claim, written):
                 raise CommandError(OVERTAKEN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
         edit.on_success()
         return reply
 
-    def _taking_turn(self, sent_ms: int) -> Generator[None, None, Record]:
-        """The first round keeps a node without a majority from claiming."""
+    def _win_ballot(self, sent_ms: int) -> Generator[None, None, Record]:
+        """Claim ballots until a quorum accepts one, and return that claim.
+
+        The first round keeps a node without a majority from claiming.
+        """
         # If each queued change waited again for a majority, the last could run long after it was sent.
         yield from self._round((), max(sent_ms, self._last_majority_ms), UNCHANGED)
         losses = 0
         while True:
             if self._catch_up is not None:
                 self._end_catch_up()
-            while (other := self._turns.current) is not None:
-                yield from self._awaiting_end(other)
+            while (other := self._ballots.current) is not None:
+                yield from self._await_ballot_end(other)
                 losses += 1
-                if self._turns.current == other:
+                if self._ballots.current == other:
                     break
-            claim = self._turns.claim(losses)
-            yield from self._round([TURN_KEY], self._context.keyspace.steady_ms, UNCHANGED)
-            if self._turns.has_won(claim):
+            claim = self._ballots.claim(losses)
+            yield from self._round([BALLOT_KEY], self._context.keyspace.steady_ms, UNCHANGED)
+            if self._ballots.has_won(claim):
                 return claim
             losses += 1
 
-    def _awaiting_end(self, claim: Record) -> Steps:
-        """Wait while its node answers, and at most as long as its two rounds can take."""
+    def _await_ballot_end(self, claim: Record) -> Steps:
+        """Wait for another node's ballot to end, while that node answers, and for at most two rounds."""
         keyspace = self._context.keyspace
         deadline_ms = keyspace.steady_ms + 2 * reply_timeout_ms(self._context)
-        while self._turns.current == claim and keyspace.steady_ms < deadline_ms:
+        while self._ballots.current == claim and keyspace.steady_ms < deadline_ms:
             if not self.peers.has_answered(claim.author):
                 return
             if keyspace.steady_ms < self._last_majority_ms + POLL_MS:
@@ -374,12 +424,13 @@ class SharedState:
             else:
                 yield from self._round((), keyspace.steady_ms, UNCHANGED)
 
-    def _ending_turn(self) -> Steps:
-        """Tell the working nodes, which may be waiting."""
-        if self._turns.end() and self.is_on:
-            keyspace, version = self._context.keyspace, self.store.records.version
+    def _end_ballot(self) -> Steps:
+        """End this node's ballot, and tell the working nodes, which may be waiting for that."""
+        if self._ballots.end() and self.is_on:
+            keyspace = self._context.keyspace
+            version = self.store.records.version
             deadline_ms = keyspace.steady_ms + STRAGGLER_MS
-            self.peers.begin_round([TURN_KEY])
+            self.peers.begin_round([BALLOT_KEY])
             while self.is_on and keyspace.steady_ms < deadline_ms:
                 self.peers.advance(is_in_round=True)
                 if not self.peers.awaits_stragglers(version):
@@ -388,7 +439,9 @@ class SharedState:
 
     def _round(self, changed: Iterable[Key], since_ms: int, error: str) -> Steps:
         """Wait until a majority has saved the records that this node has now, and all working nodes too."""
-        keyspace, peers, version = self._context.keyspace, self.peers, self.store.records.version
+        keyspace = self._context.keyspace
+        peers = self.peers
+        version = self.store.records.version
         deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:

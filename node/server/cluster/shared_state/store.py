@@ -3,7 +3,7 @@
 How it arises: a node takes changes before it is part of a cluster, and keeps its users when it leaves one.
 Why it matters: if those were records, a new node could replace the cluster's password with its own.
 The rule: they are *drafts*, which no other node sees. A node that has slots when it first catches up is one
-of the cluster's founders, and its drafts become records. Any other node drops them.
+of the initial primaries, and its drafts become records. Any other node drops them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _OWN = b"own "
 
 
 class File(Protocol):
-    """Both methods raise OSError."""
+    """The file that stores the shared state. Both methods raise OSError."""
 
     def read(self) -> bytes | None:
         """None if there is no file."""
@@ -34,7 +34,10 @@ class File(Protocol):
 
 
 class Store:
-    """`appliers` put the records of each kind in force. Other kinds are only kept and passed on."""
+    """Holds, saves and applies this node's records.
+
+    `appliers` put the records of each kind in force. Other kinds are only kept and passed on.
+    """
 
     file: File
     """The runtime sets it."""
@@ -42,7 +45,8 @@ class Store:
     def __init__(
         self, context: ServerContext, appliers: Mapping[bytes, Callable[[Sequence[Record]], None]]
     ) -> None:
-        self._context, self._appliers = context, appliers
+        self._context = context
+        self._appliers = appliers
         self.records = Records()
         self.drafts: dict[Key, Record] = {}
         self.notes: dict[Key, Record] = {}
@@ -56,26 +60,32 @@ class Store:
     # --- the file: a heading, the owner and a checksum, then the records, drafts and notes ---------
 
     def load(self) -> None:
-        """Raises OSError or ValueError, and then changes nothing."""
+        """Read the file. Raises OSError or ValueError, and then changes nothing."""
         if (data := self.file.read()) is None:
             return
         heading, owner, checksum, size, body = [*data.split(b"\n", 4), b"", b"", b"", b""][:5]
         if heading != HEADING or checksum != sha256(body).hexdigest().encode():
             raise ValueError("it is damaged, or from a later version")
-        saved, count = decode(body), int(size)
+        saved = decode(body)
+        count = int(size)
         own = [each for each in saved[count:] if each.kind.startswith(_OWN)]
         notes = (each._replace(kind=each.kind.removeprefix(_OWN)) for each in own)
-        self.owner, self.notes = owner, {note.key: note for note in notes}
+        self.owner = owner
+        self.notes = {note.key: note for note in notes}
         self.drafts = {each.key: each for each in saved[count:] if not each.kind.startswith(_OWN)}
         for record in saved[:count]:
             self.records.add(record)
 
     def apply_all(self, instead: Iterable[Record]) -> None:
+        """Apply all records and drafts. Those in `instead` override them."""
         records = *(entry.record for entry in self.records.entries.values()), *self.drafts.values(), *instead
         self.apply(list({record.key: record for record in records}.values()))
 
     def save(self) -> None:
-        """After a failure the records stay in force, but this node does not count towards a majority."""
+        """Write the file.
+
+        After a failure the records stay in force, but this node does not count towards a majority.
+        """
         notes = (note._replace(kind=_OWN + note.kind) for note in self.notes.values())
         body = b"".join([*self.records.encode(), *map(Record.encode, (*self.drafts.values(), *notes))])
         head = HEADING, self.owner, sha256(body).hexdigest().encode(), b"%d\n" % len(self.records.entries)
@@ -114,11 +124,13 @@ class Store:
         self.save()
         self.apply(drafts)
 
-    def settle_drafts(self, *, is_founder: bool) -> None:
-        drafts, self.drafts = self.drafts, {}
+    def settle_drafts(self, *, is_initial_primary: bool) -> None:
+        """Promote the drafts to records on one of the cluster's initial primaries, or else drop them."""
+        drafts = self.drafts
+        self.drafts = {}
         if not drafts:
             return
-        if is_founder:
+        if is_initial_primary:
             self.apply([draft for draft in drafts.values() if self.records.add(draft)])
         else:
             text = "This node has joined a cluster, so it does not share what was changed on it before"
@@ -144,14 +156,15 @@ class Edit:
     """The records that one command will make. It collects them first, so an error changes nothing."""
 
     def __init__(self, store: Store, cause: bytes) -> None:
-        self._store, self._cause = store, cause
+        self._store = store
+        self._cause = cause
         self.values: dict[Key, tuple[bytes, ...]] = {}
         self.had_no_effect: set[Key] = set()
         """The names for which the command must not count as a repetition on other nodes."""
         self.on_success: Callable[[], None] = lambda: None
 
     def put(self, kind: bytes, name: bytes, *value: bytes) -> None:
-        """Without a value, delete the name."""
+        """Set a name's value. Without a value, delete the name."""
         self.values[kind, name] = value
 
     def records(self, counter: int, author: bytes) -> list[Record]:
@@ -168,7 +181,8 @@ class Edit:
         The rule: each node lets that command succeed once, without an effect. It writes the same value
         again, because the first node may not have got a majority for it.
         """
-        key, record = (kind, name), self._store.records.get((kind, name))
+        key = (kind, name)
+        record = self._store.records.get((kind, name))
         if record is not None and record.cause == self._cause and key in self._store.unrepeated:
             self.values[key] = record.value
             return True

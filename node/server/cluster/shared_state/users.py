@@ -35,7 +35,7 @@ class Login(NamedTuple):
 
 
 def own_login(config: Config) -> Login | None:
-    """None if a certificate may decide."""
+    """Return the login that this node uses on its peers, or None if a certificate may decide."""
     credentials = own_credentials(config)
     if not credentials:
         return Login(DEFAULT, b"") if config.tls_auth_clients_user == "off" else None
@@ -51,7 +51,10 @@ def values_of(users: Mapping[bytes, User]) -> dict[Key, Value]:
 
 
 def edited_user(record: Record, configured: Value) -> Value:
-    """`requirepass` changes only the passwords, and only if it is a new one. Its removal opens nothing."""
+    """Return the rules that a shared user has once its configured value is applied.
+
+    `requirepass` changes only the passwords, and only if it is a new one. Its removal opens nothing.
+    """
     if record.name != DEFAULT or (configured and configured[0] != _ONLY_PASSWORD):
         return configured
     if not configured or configured[-1] in record.value:
@@ -60,7 +63,10 @@ def edited_user(record: Record, configured: Value) -> Value:
 
 
 class SharedUsers:
-    """`peer_logins` returns the logins that the other nodes have reported. See `Configured.newer_edit`."""
+    """Ballots ACL commands into shared changes, and applies user records.
+
+    `peer_logins` returns the logins that the other nodes have reported. See `Configured.newer_edit`.
+    """
 
     def __init__(
         self,
@@ -69,7 +75,10 @@ class SharedUsers:
         peer_logins: Callable[[], set[Login]],
         newer_edit: Callable[[Key], Record | None],
     ) -> None:
-        self._context, self._acl, self._peer_logins, self._newer_edit = context, acl, peer_logins, newer_edit
+        self._context = context
+        self._acl = acl
+        self._peer_logins = peer_logins
+        self._newer_edit = newer_edit
 
     # --- users without a record --------------------------------------------------------------------
 
@@ -78,8 +87,9 @@ class SharedUsers:
         return bool(self._context.config.users or self._acl.file_lines)
 
     def configured(self) -> dict[Key, Value]:
-        """Only valid at the start."""
-        config, values = self._context.config, values_of(self._acl.users)
+        """Return the users that the configuration defines. Valid only at startup, before any change."""
+        config = self._context.config
+        values = values_of(self._acl.users)
         if not (config.aclfile or any(line.name == DEFAULT for line in config.users)):
             values[USER, DEFAULT] = (_ONLY_PASSWORD, self._password_rule) if config.requirepass else ()
         elif config.aclfile and DEFAULT not in self._acl.file_lines:
@@ -87,7 +97,10 @@ class SharedUsers:
         return values
 
     def read_again(self, name: bytes, pubsub_default: bytes) -> Value:
-        """A user's line, as another `acl-pubsub-default` reads it. Empty if it is missing or invalid."""
+        """Parse a user's configured line under another `acl-pubsub-default`.
+
+        Empty if it is missing or invalid.
+        """
         rules = RuleContext(self._acl.catalog, pubsub_default == b"allchannels")
         try:
             if name in self._acl.file_lines:
@@ -106,6 +119,7 @@ class SharedUsers:
         return values
 
     def may_replace_default(self, configured: Value, copy: Record) -> bool:
+        """Whether a copied default user may replace ours: ours is untouched, or agrees with the copy."""
         return configured == self._initial_default() or edited_user(copy, configured) == copy.value
 
     def _initial_default(self, *rules: bytes) -> Value:
@@ -123,7 +137,10 @@ class SharedUsers:
         return OK
 
     def _as_edited(self, name: bytes) -> User | None:
-        """A local user as the rollout of a file will leave it. A record of the old line would undo that."""
+        """Return an unshared user as another node's newer configuration defines it, or None.
+
+        ACL SETUSER builds on that. Sharing our older definition would undo the rollout of the file.
+        """
         if (receipt := self._newer_edit((USER, name))) is None:
             return None
         user = self._acl.users.get(name)
@@ -131,7 +148,10 @@ class SharedUsers:
         return self._user_of(own._replace(value=edited_user(own, receipt.value)))
 
     def delete(self, names: Sequence[bytes], edit: Edit) -> Reply:
-        """A user that this node lacks is deleted too, because another may have it from its configuration."""
+        """Plan ACL DELUSER, and return the number of deleted users.
+
+        A user that this node lacks is deleted too, because another may have it from its configuration.
+        """
         repeated = {name for name in names if edit.repeats(USER, name)}
         existing = {name for name in names if name in self._acl.users}
         self._put({name: None for name in names if name not in repeated}, edit)
@@ -157,12 +177,15 @@ class SharedUsers:
         return user.with_rules((), self._acl.rules)
 
     def check_requirepass(self, password: bytes, default: Record | None) -> None:
-        """`default` is the record of that user. The next start would put its passwords back."""
+        """Raise ChangeError if the shared default user lacks this password.
+
+        `default` is the record of that user. The next start would put its passwords back.
+        """
         if default is not None and _rule_for(password) not in default.value:
             raise ChangeError("requirepass", "the default user is shared, so use ACL SETUSER default first")
 
     def check_replacement(self, old: Record, new: Record) -> None:
-        """Raise if it would lock the nodes out. Neither needs to be in force."""
+        """Raise CommandError if replacing `old` by `new` would lock the nodes out of each other."""
         before, after = ({each.name: self._user_of(each) if each.value else None} for each in (old, new))
         self._check_logins({**self._acl.users, **before}, after)
 
@@ -174,7 +197,9 @@ class SharedUsers:
     def _check_logins(
         self, before: Mapping[bytes, User | None], changes: Mapping[bytes, User | None]
     ) -> None:
-        old, new = before[DEFAULT], changes.get(DEFAULT)
+        """Raise CommandError if these changes would keep the nodes from logging in on each other."""
+        old = before[DEFAULT]
+        new = changes.get(DEFAULT)
         if old and new and new.needs_no_password and not old.needs_no_password and self._is_protected:
             raise CommandError(
                 "ERR This change would lock the nodes out of each other: without a password for the default"
@@ -189,12 +214,13 @@ class SharedUsers:
 
     @property
     def _is_protected(self) -> bool:
+        """Whether `protected-mode` is on and some peer is not on loopback."""
         cluster = self._context.cluster
         peers = cluster.view.others() if cluster is not None and self._context.config.protected_mode else ()
         return any(node.ip and not node.ip.startswith(("127.", "::1")) for node in peers)
 
     def _abilities(self, login: Login, users: Mapping[bytes, User | None]) -> set[bytes]:
-        """Which of the commands between nodes it may run. After a failed AUTH, it is the default user."""
+        """Return the internal commands that a login may run. After a failed AUTH, it is the default user."""
         user = users.get(login.user)
         if user is None or not (user.is_open or (user.enabled and login.digest.decode() in user.passwords)):
             user = users[DEFAULT]
@@ -210,6 +236,7 @@ class SharedUsers:
     # --- records -----------------------------------------------------------------------------------
 
     def apply(self, records: Sequence[Record]) -> None:
+        """Create, update and delete ACL users to match these records."""
         acl = self._acl
         users = {record.name: self._user_of(record) for record in records if record.value}
         cluster = self._context.cluster
@@ -222,8 +249,12 @@ class SharedUsers:
             self._context.log(Level.WARNING, text)
 
     def _user_of(self, record: Record) -> User:
-        """Leave out the rules about commands that only other nodes have, such as those of a plug-in."""
-        rules, context = list(record.value), self._acl.rules
+        """Build an ACL user from its record.
+
+        Leave out the rules about commands that only other nodes have, such as those of a plug-in.
+        """
+        rules = list(record.value)
+        context = self._acl.rules
         while True:
             try:
                 return User(record.name, context).with_rules(rules, context)

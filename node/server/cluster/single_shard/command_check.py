@@ -31,7 +31,7 @@ from shoal.node.server.state.session import Session
 
 JUST_DEMOTED_MS = 5000
 """Covers the time that a load balancer needs to notice a failover."""
-READONLY_PATIENCE_MS = 1000
+READONLY_GRACE_MS = 1000
 """Covers the rest of a pipeline."""
 LOG_INTERVAL_MS = 10_000
 
@@ -39,14 +39,15 @@ _READS_OR_WRITES = int(Flag.READONLY | Flag.WRITE)
 
 
 def uses_keys(entry: CommandEntry) -> bool:
-    """DBSIZE does not count, because tools read it as a statistic."""
+    """Whether a command reads or writes keys. DBSIZE does not count, because tools read it as a statistic."""
     is_about_data = entry.names_keys or bool(entry.flag_bits & _READS_OR_WRITES)
     return is_about_data and not entry.spec.names_shard_channels and entry.spec.name != "DBSIZE"
 
 
 def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
     """Why this node cannot serve although the shard may, or an empty string."""
-    cluster, gates = context.cluster, context.gates
+    cluster = context.cluster
+    gates = context.gates
     assert cluster is not None
     if not cluster.view.state_ok and (is_write or not cluster.settings.allow_reads_when_down):
         return "The cluster is down"
@@ -59,7 +60,10 @@ def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
 
 
 def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_write: bool) -> bool:
-    """Returns False if the client is disconnected instead. Raises CommandError for a write on a replica."""
+    """Decide whether a command may run on this node.
+
+    Returns False if the client is disconnected instead. Raises CommandError for a write on a replica.
+    """
     assert context.cluster is not None
     if session.id not in context.sessions:
         return True
@@ -77,7 +81,7 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
     if is_replica and is_write:
         now_ms = context.keyspace.steady_ms
         session.told_readonly_ms = session.told_readonly_ms or now_ms
-        if session.is_on_primary_endpoint or now_ms - session.told_readonly_ms < READONLY_PATIENCE_MS:
+        if session.is_on_primary_endpoint or now_ms - session.told_readonly_ms < READONLY_GRACE_MS:
             raise CommandError(READ_ONLY_REPLICA)
     elif is_replica and not _may_read(context, session):
         session.close_after_reply()
@@ -99,6 +103,7 @@ def _may_read(context: ServerContext, session: Session) -> bool:
 
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:
+    """Whether the client connected while this node was the primary, or for a write, just after that."""
     demoted_ms = context.gates.demoted_ms
     if demoted_ms is None or session.is_on_primary_endpoint:
         return False
@@ -106,7 +111,8 @@ def _expects_primary(context: ServerContext, session: Session, *, is_write: bool
 
 
 def _log_outage(context: ServerContext, reason: str) -> None:
-    statistics, now_ms = context.statistics, context.keyspace.steady_ms
+    statistics = context.statistics
+    now_ms = context.keyspace.steady_ms
     if now_ms >= statistics.next_outage_log_ms:
         statistics.next_outage_log_ms = now_ms + LOG_INTERVAL_MS
         context.log(Level.WARNING, f"Disconnecting clients, so that they look for the primary. {reason}.")

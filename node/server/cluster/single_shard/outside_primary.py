@@ -30,7 +30,10 @@ def check_may_follow(context: ServerContext, *, is_no_one: bool) -> None:
 
 
 def refuse_durable_mode(context: ServerContext) -> None:
-    """The stream of another server has no markers, so nothing in it could be confirmed."""
+    """Raise DirectiveError if durable mode is enabled while we replicate a server outside the cluster.
+
+    The stream of another server has no markers, so nothing in it could be confirmed.
+    """
     assert context.cluster is not None
     is_following = context.cluster.view.myself.is_primary and not context.gates.is_primary
     if is_following and context.config.cluster_durable_replicas:

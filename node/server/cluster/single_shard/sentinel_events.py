@@ -30,6 +30,7 @@ class Fact(NamedTuple):
 
 
 def listens_to_events(session: Session) -> bool:
+    """Whether a subscriber would receive Sentinel events."""
     assert session.subscriptions is not None
     names = session.subscriptions.names
     return (
@@ -40,19 +41,27 @@ def listens_to_events(session: Session) -> bool:
 
 
 class SentinelEvents:
-    """Events do not travel on the bus. Like a Sentinel, each node reports what it sees itself."""
+    """Publishes Sentinel's events, such as +switch-master.
+
+    Events do not travel on the bus. Like a Sentinel, each node reports what it sees itself.
+    """
 
     def __init__(self, context: ServerContext, pubsub: PubSub, *, on_sentinel_port: bool) -> None:
-        self._context, self._pubsub, self._on_sentinel_port = context, pubsub, on_sentinel_port
+        self._context = context
+        self._pubsub = pubsub
+        self._on_sentinel_port = on_sentinel_port
         self._primary: Node | None = None
         self._facts: list[Fact] = []
 
     def publish_changes(self) -> None:
+        """Publish an event for each difference between the shard's state and that of the last call."""
         shard = SentinelView(self._context, on_sentinel_port=self._on_sentinel_port)
         if (primary := shard.primary) is None:
             return
-        former, self._primary = self._primary, primary
-        before, self._facts = self._facts, list(_facts(shard, primary))
+        former = self._primary
+        self._primary = primary
+        before = self._facts
+        self._facts = list(_facts(shard, primary))
         if former is None or not self._pubsub.has_listeners:
             return
         if former is not primary:

@@ -9,7 +9,10 @@ from shoal.node.server.state.session import Session
 
 
 def await_failover(clients: BlockedClients, session: Session) -> Reply:
-    """A transaction cannot wait, so its OK says only that the request was accepted."""
+    """Block the client of SENTINEL FAILOVER until the outcome is known.
+
+    A transaction cannot wait, so its OK says only that the request was accepted.
+    """
     if session.in_exec:
         return OK
     clients.block(session, Blocked(BlockReason.FAILOVER))

@@ -28,17 +28,20 @@ def known_view(context: ServerContext) -> ClusterView | None:
 
 
 class SentinelView:
-    """What one client is told. Its connection decides which addresses it gets."""
+    """Builds Sentinel's replies for one client. Its connection decides which addresses it gets."""
 
     def __init__(
         self, context: ServerContext, session: Session | None = None, *, on_sentinel_port: bool = False
     ) -> None:
         view = known_view(context)
         assert view is not None
-        self._context, self._session, self._view = context, session, view
+        self._context = context
+        self._session = session
+        self._view = view
         self._cluster = context.cluster
         self._on_sentinel_port = session.is_on_sentinel_port if session else on_sentinel_port
-        self.name, self.myself = context.config.cluster_sentinel_name, view.myself
+        self.name = context.config.cluster_sentinel_name
+        self.myself = view.myself
         self.primary = sole_owner(self._view)
         """None unless one node owns all slots."""
 
@@ -78,7 +81,7 @@ class SentinelView:
         return node.is_failing or not self._view.state_ok
 
     def has_address(self, node: Node) -> bool:
-        """False once another node answers at its address."""
+        """Whether the node's address is known. False once another node answers at its address."""
         return node.is_myself or bool(node.ip)
 
     def is_announced(self, replica: Node) -> bool:
@@ -86,7 +89,10 @@ class SentinelView:
         return self.has_address(replica) and (report is None or report.is_announced)
 
     def address(self, node: Node) -> tuple[str, int]:
-        """For a node without an address, this is the last one. Never send a client there."""
+        """Return the host and port to report to Sentinel clients.
+
+        For a node without an address, this is the last one. Never send a client there.
+        """
         session = self._session
         addressing = self._context.addressing_for(session)
         if not self.has_address(node):
@@ -149,7 +155,8 @@ class SentinelView:
 
     def _describe(self, node: Node, name: str, role: str) -> Fields:
         address = self.sentinel_address(node) if role == "sentinel" else None
-        (host, port), now_ms = address or self.address(node), self._context.keyspace.steady_ms
+        host, port = address or self.address(node)
+        now_ms = self._context.keyspace.steady_ms
         flags = {
             "s_down": node.is_failing if role == "sentinel" else self.is_down(node),
             "o_down": node.fail and role == "master",
@@ -171,7 +178,10 @@ class SentinelView:
         }
 
     def _reported_role(self, node: Node, role: str) -> Fields:
-        """Every packet on the bus reports its sender's role."""
+        """Return Sentinel's fields about a node's last reported role.
+
+        Every packet on the bus reports its sender's role.
+        """
         age_ms = self._age_ms(node)
         return {"info-refresh": age_ms, "role-reported": role, "role-reported-time": age_ms}
 

@@ -46,24 +46,32 @@ class SingleShard:
     def __init__(
         self, context: ServerContext, view: ClusterView, blocked: BlockedClients, outage: Outage
     ) -> None:
-        self._context, self._view, self._blocked = context, view, blocked
+        self._context = context
+        self._view = view
+        self._blocked = blocked
         self._outage = outage
         outage.disconnect_applications = self._disconnect_applications
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
         context.config.on_change(["cluster-durable-replicas"], partial(refuse_durable_mode, context))
 
     def update(self) -> None:
-        """Call this before any command runs under a changed view."""
-        view, gates = self._view, self._context.gates
-        is_still = not (view.migrating or view.importing or view.handoffs or gates.exported_slots)
-        served_any_slot, had_databases = gates.serves_any_slot, gates.has_databases
-        gates.serves_any_slot = is_still and sole_owner(view) is view.myself.shard_primary
-        gates.cluster_ok, is_replica = view.state_ok, gates.serves_any_slot and view.myself.is_replica
+        """Update the gates, and disconnect the clients that this node can no longer serve.
+
+        Call this before any command runs under a changed view.
+        """
+        view = self._view
+        gates = self._context.gates
+        no_slot_moves = not (view.migrating or view.importing or view.handoffs or gates.exported_slots)
+        served_any_slot = gates.serves_any_slot
+        had_databases = gates.has_databases
+        gates.serves_any_slot = no_slot_moves and sole_owner(view) is view.myself.shard_primary
+        gates.cluster_ok = view.state_ok
+        is_replica = gates.serves_any_slot and view.myself.is_replica
         if gates.is_shard_replica != is_replica:
             gates.is_shard_replica = is_replica
             for session in self._context.sessions.values():
                 session.reads_replica = False
-        is_alone = is_still and (sole_owner(view) is not None or not view.assigned_bits)
+        is_alone = no_slot_moves and (sole_owner(view) is not None or not view.assigned_bits)
         # If an operator has taken a slot by force, the keys must stay within reach.
         gates.has_databases = is_alone or bool(_other_databases_in_use(self._context))
         if served_any_slot and not gates.serves_any_slot:
@@ -80,6 +88,7 @@ class SingleShard:
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
 
     def _end_waits_across_slots(self) -> None:
+        """Unblock with CROSSSLOT the clients that wait for keys in several slots."""
         for session in self._blocked.waiting_for(BlockReason.KEYS):
             wait = cast(WaitingForKeys, session.blocked).wait
             keys = wait.keys if wait.destination is None else (*wait.keys, wait.destination)
@@ -87,7 +96,10 @@ class SingleShard:
                 self._blocked.end_wait_soon(session, CommandError(Refusal.CROSS_SLOT.value))
 
     def _disconnect_tracking_links(self) -> None:
-        """Their plain clients would not hear of a key that is created on the target of a moving slot."""
+        """Close the proxy's links that use client tracking in database 0.
+
+        Their plain clients would not hear of a key that is created on the target of a moving slot.
+        """
         for session in self._context.sessions.values():
             if session.is_link and session.tracker is not None and not session.db.index:
                 self._blocked.forget(session)
@@ -101,7 +113,10 @@ class SingleShard:
                 session.close_after_reply()
 
     def _disconnect_blocked_clients(self) -> None:
-        """They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN."""
+        """Close the connections that wait for a key or for the end of an outage.
+
+        They get no error, because workers survive a lost connection but not MOVED or CLUSTERDOWN.
+        """
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
                 # A link's commands get a NACK.
@@ -110,7 +125,9 @@ class SingleShard:
                     session.close_after_reply()
 
     def _disconnect_applications(self) -> None:
-        """As Sentinel does. redis-py then asks for the primary before its next command, and sees no error.
+        """Close the connections of applications, as Sentinel does after a failover.
+
+        redis-py then asks for the primary before its next command, and sees no error.
 
         Operators and the clients of the Sentinel role stay, until they use a key (see `command_check`).
         """
@@ -127,6 +144,7 @@ class SingleShard:
 
 
 def _is_application(session: Session) -> bool:
+    """Whether a direct client uses keys or channels, unlike an operator, replica or Sentinel client."""
     if session.is_plain:
         return False
     if session.subscriptions is not None:

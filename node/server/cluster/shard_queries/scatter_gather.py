@@ -1,4 +1,4 @@
-"""One query, from its first requests until every slot has been answered.
+"""The state of one scatter-gather query, until every slot has been answered.
 
 How it arises: the shards answer at different moments, and slots and keys move in between.
 Why it matters: if each shard answered for whatever it has, a key would count twice or not at all.
@@ -20,21 +20,22 @@ from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.cluster.shard_queries.scope import Scope
 
-FIRST_RETRY_MS, MAX_RETRY_MS = 2, 100
+FIRST_RETRY_MS = 2
+MAX_RETRY_MS = 100
 REFUSAL_MS = 1000
 TRANSIENT_ERRORS = ("BUSY ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "READONLY ", "TRYAGAIN ")
 NOT_SERVED = "CLUSTERDOWN Hash slot not served"
 
 
 class ShardRequest(NamedTuple):
-    gathering: Gathering
+    gather: ScatterGather
     node: Node
     scope: Scope
     command: Sequence[bytes]
 
 
-class Gathering:
-    """Decides whom to ask, and collects the answers. The caller moves the requests."""
+class ScatterGather:
+    """Decides which shards to ask, and collects their answers. The caller does the sending."""
 
     def __init__(
         self,
@@ -44,15 +45,18 @@ class Gathering:
         now_ms: int,
         timeout_ms: int,
     ) -> None:
-        self.query, self.deadline_ms, self._attended_ms = query, now_ms + timeout_ms, now_ms
-        self._excused_ms = 0
+        self.query = query
+        self.deadline_ms = now_ms + timeout_ms
+        self._last_polled_ms = now_ms
+        self._longest_stall_ms = 0
         self._patterns = readable, writable
         self.answers = Answers()
         self.error: CommandError | None = None
         """Why an answer is missing for good."""
         self.is_abandoned = False
         """Whether nobody waits for the answers any more."""
-        self.retry_at_ms, self._retry_ms = 0, FIRST_RETRY_MS
+        self.retry_at_ms = 0
+        self._retry_ms = FIRST_RETRY_MS
         self._unasked = ALL_SLOTS
         self._asked: list[Node] = []
         """The nodes that owe an answer."""
@@ -74,21 +78,22 @@ class Gathering:
     def must_retry(self) -> bool:
         return bool(self._unasked)
 
-    def is_worked_on(self, now_ms: int) -> bool:
+    def is_running_on_shards(self, now_ms: int) -> bool:
         """Whether it waits only for healthy shards, which would have refused it by now."""
         is_accepted = now_ms - self._asked_ms >= REFUSAL_MS
         return is_accepted and not self.must_retry and not any(node.pfail for node in self._asked)
 
-    def excuse_stall(self, now_ms: int) -> None:
+    def extend_deadline_after_stall(self, now_ms: int) -> None:
         """Move the deadline by this node's longest stall. A call is due every MAX_RETRY_MS.
 
         The shards are not late while this node can neither send nor read. For example, the first search
         command imports its module, which takes seconds on a busy machine. Other stalls count, or a node
         that is always busy would wait many times the timeout.
         """
-        longest_ms = max(now_ms - self._attended_ms - MAX_RETRY_MS, self._excused_ms)
-        self.deadline_ms += longest_ms - self._excused_ms
-        self._attended_ms, self._excused_ms = now_ms, longest_ms
+        longest_ms = max(now_ms - self._last_polled_ms - MAX_RETRY_MS, self._longest_stall_ms)
+        self.deadline_ms += longest_ms - self._longest_stall_ms
+        self._last_polled_ms = now_ms
+        self._longest_stall_ms = longest_ms
 
     # --- asking ------------------------------------------------------------------------------------
 
@@ -104,37 +109,44 @@ class Gathering:
         return requests
 
     def _ask_targets(self, view: ClusterView) -> list[ShardRequest]:
+        """Build requests to the targets of the migrating slots whose sources have answered."""
         slots_by_target: dict[Node, list[int]] = {}
         for slot, node_id in self._targets.items():
             if (node := view.nodes.get(node_id)) is not None and is_working_primary(node):
                 slots_by_target.setdefault(node, []).append(slot)
         self._targets.clear()  # the others return to their owners, which know the target's successor
-        return [self._take(node, bits_of(slots), is_asking=True) for node, slots in slots_by_target.items()]
+        return [
+            self._build_request(node, bits_of(slots), is_asking=True)
+            for node, slots in slots_by_target.items()
+        ]
 
     def _ask_owners(self, view: ClusterView, now_ms: int) -> list[ShardRequest]:
+        """Build a request to each owner of unasked slots. Retry or fail the slots without a working owner."""
         requests = []
         if unassigned := without(self._unasked, view.assigned_bits):
             self._unasked ^= unassigned
-            self._give_up(CommandError(NOT_SERVED))
+            self._fail(CommandError(NOT_SERVED))
         for node in view.nodes.values():
             if node.slot_count and (slots := node.slot_bits & self._unasked):
                 if is_working_primary(node):
-                    requests.append(self._take(node, slots))
+                    requests.append(self._build_request(node, slots))
                 elif self.query.allows_partial or all(replica.fail for replica in node.replicas):
                     self._unasked ^= slots
-                    self._give_up(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
+                    self._fail(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
                 else:
                     self._retry(slots, f"{address_of(node)} has failed", now_ms)
         return requests
 
     def _ask_primaries(self, view: ClusterView) -> list[ShardRequest]:
+        """Build a request to each working primary, for a query that does not depend on slots."""
         self._unasked = 0
         for node in view.nodes.values():
             if node.slot_count and not is_working_primary(node):
-                self._give_up(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
-        return [self._take(node, 0) for node in view.nodes.values() if is_working_primary(node)]
+                self._fail(CommandError(f"CLUSTERDOWN The shard of {address_of(node)} is down"))
+        return [self._build_request(node, 0) for node in view.nodes.values() if is_working_primary(node)]
 
-    def _take(self, node: Node, slots: int, *, is_asking: bool = False) -> ShardRequest:
+    def _build_request(self, node: Node, slots: int, *, is_asking: bool = False) -> ShardRequest:
+        """Build the request for some slots, and mark them as asked."""
         self._unasked = without(self._unasked, slots)
         answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
         scope = Scope(slots, is_asking, *self._patterns, answered)
@@ -143,7 +155,7 @@ class Gathering:
     # --- outcomes ----------------------------------------------------------------------------------
 
     def received(self, request: ShardRequest, reply: Any, now_ms: int) -> None:
-        """Take what `Scope.answer` has returned on the shard."""
+        """Record a shard's reply (see `Scope.answer`), and retry the slots that it has not covered."""
         self._asked.remove(request.node)
         if not self.query.by_slot:
             self.answers.append(reply)
@@ -156,7 +168,7 @@ class Gathering:
                 self._targets[slot] = target.decode("latin-1")
                 self._answered_keys.setdefault(slot, []).extend(keys)
         except (TypeError, ValueError, AttributeError):
-            self._give_up(CommandError(f"ERR {address_of(request.node)} has sent an invalid answer"))
+            self._fail(CommandError(f"ERR {address_of(request.node)} has sent an invalid answer"))
             return
         if covered:
             self.answers.append(answer)
@@ -164,7 +176,7 @@ class Gathering:
             self._retry(left, f"{address_of(request.node)} cannot serve slot {next(slots_of(left))}", now_ms)
 
     def failed(self, request: ShardRequest, error: str, now_ms: int) -> None:
-        """Take the error reply of a shard, or one that describes a problem of its connection."""
+        """Handle a shard's error or a connection failure: retry its slots, or fail the query."""
         self._asked.remove(request.node)
         former = self.query.former
         if former and self.query.by_slot and error == former[0] and request.command is self.query.command:
@@ -173,19 +185,22 @@ class Gathering:
         elif error.startswith(TRANSIENT_ERRORS) and self.query.by_slot and not self.query.allows_partial:
             self._retry(request.scope.slots, error.removeprefix("TRYAGAIN "), now_ms)
         else:
-            self._give_up(CommandError(error))
+            self._fail(CommandError(error))
 
     def time_out(self) -> None:
         problem = self._problem or f"no reply from {', '.join(map(address_of, self._asked[:3]))}"
-        self._give_up(CommandError(f"TRYAGAIN Not all shards have answered in time: {problem}"))
+        self._fail(CommandError(f"TRYAGAIN Not all shards have answered in time: {problem}"))
 
     def _retry(self, slots: int, problem: str, now_ms: int) -> None:
+        """Schedule the slots to be asked again, with exponential backoff."""
         self._unasked |= slots
-        self._problem, self.retry_at_ms = problem, now_ms + self._retry_ms
+        self._problem = problem
+        self.retry_at_ms = now_ms + self._retry_ms
         self._retry_ms = min(2 * self._retry_ms, MAX_RETRY_MS)
 
-    def _give_up(self, error: CommandError) -> None:
-        self.error, self.answers.is_complete = self.error or error, False
+    def _fail(self, error: CommandError) -> None:
+        self.error = self.error or error
+        self.answers.is_complete = False
 
 
 def is_working_primary(node: Node) -> bool:

@@ -1,14 +1,14 @@
-"""Nodes take turns to make changes.
+"""Serializes the changes of different nodes with ballots.
 
 How it arises: ACL SETUSER edits a user, but its record has the whole user.
 Why it matters: of two edits of the same version one would be lost, and that may be a revocation.
-The rule: a node first *claims* the turn, which is a record like any other. Once a majority has saved the
+The rule: a node first *claims* a ballot, which is a record like any other. Once a majority has saved the
 claim, it makes its change with the claim's counter. It acknowledges the change only if no greater claim has
 appeared by the time that a majority has saved that too.
 Why it is right: the majority of any greater claim has a node that got the change first, and passes it on. The
 records of a smaller claim lose. So it is safe to claim at any time, and waiting only spares clients an error.
 
-Source: these are the two phases of Paxos, with the claim as the ballot.
+Source: these are the two phases of Paxos.
 """
 
 from __future__ import annotations
@@ -18,40 +18,50 @@ from collections.abc import Iterable
 from shoal.node.server.cluster.shared_state.records import Record
 from shoal.node.server.cluster.shared_state.store import Store
 
-TURN = b"turn"
-TURN_KEY = TURN, b""
+BALLOT = b"turn"
+"""The kind of a claim's record, in the file and on the wire."""
+BALLOT_KEY = BALLOT, b""
 _BEGUN, _ENDED = (b"begun",), (b"ended",)
 """The second sorts last, so it replaces its own claim, and no greater one."""
 
 
-class Turns:
+class Ballots:
+    """Claims and ends ballots. The node with the greatest one may make the next change."""
+
     def __init__(self, store: Store) -> None:
-        self._store, self._records = store, store.records
+        self._store = store
+        self._records = store.records
 
     @property
     def current(self) -> Record | None:
-        """The greatest claim, unless its turn has ended."""
-        claim = self._records.get(TURN_KEY)
+        """The greatest claim, unless its ballot has ended."""
+        claim = self._records.get(BALLOT_KEY)
         return claim if claim is not None and claim.value == _BEGUN else None
 
     def claim(self, losses: int) -> Record:
-        """Of claims at the same time, the one that has lost most often wins. So no node starves."""
-        claim = Record(*TURN_KEY, self._records.counter + 1 + losses, self._store.owner, b"", _BEGUN)
+        """Claim a ballot above all known counters.
+
+        Of claims at the same time, the one that has lost most often wins. So no node starves.
+        """
+        claim = Record(*BALLOT_KEY, self._records.counter + 1 + losses, self._store.owner, b"", _BEGUN)
         self._store.adopt([claim])
         return claim
 
     def has_won(self, claim: Record) -> bool:
         """Whether a change with its counter would replace any known record."""
-        others = (entry.record for key, entry in self._records.entries.items() if key != TURN_KEY)
+        others = (entry.record for key, entry in self._records.entries.items() if key != BALLOT_KEY)
         return self.current == claim and all(record.counter < claim.counter for record in others)
 
     def is_overtaken(self, claim: Record, written: Iterable[Record]) -> bool:
-        """Shoal 0.3 passes claims on, but writes without one."""
+        """Whether a greater claim or another write has superseded our change.
+
+        Shoal 0.3 passes claims on, but writes without one.
+        """
         entries = self._records.entries
         return self.current != claim or any(entries[each.key].record.value != each.value for each in written)
 
     def end(self) -> bool:
-        """End this node's turn. Returns False if it has none."""
+        """End this node's ballot. Returns False if it has none."""
         claim = self.current
         if claim is None or claim.author != self._store.owner:
             return False
