@@ -27,7 +27,10 @@ class Snapshot(NamedTuple):
 
 
 def snapshot_name(address: Address, node_id: str) -> str:
-    """The host and the id are untrusted, and must not escape the directory."""
+    """Return the file name of a node's snapshot.
+
+    The host and the id are untrusted, and must not escape the directory.
+    """
     return _UNSAFE_IN_NAME.sub("_", f"redis-node-{address.host}-{address.port}-{node_id}.rdb")
 
 

@@ -101,7 +101,10 @@ async def _begin(sources: Sequence[_Source], printer: Printer, *, assumed_delay:
 
 
 async def _wait_until_idle(sources: Sequence[_Source], printer: Printer) -> None:
-    """A snapshot may have to wait for one that is running. Writes must not be paused meanwhile."""
+    """Wait until no primary is saving or rewriting its AOF.
+
+    A snapshot may have to wait for one that is running. Writes must not be paused meanwhile.
+    """
     deadline = trio.current_time() + _BUSY_SECONDS
     is_announced = False
     while any(busy := await for_each(sources, _Source.is_busy)):
@@ -163,7 +166,10 @@ class _Source:
         self._unpauses = await _read_unpauses(self._control)
 
     async def check_not_unpaused(self) -> None:
-        """This needs a new connection, because `control` may have been cancelled during a renewal."""
+        """Raise MomentMissedError if another client has ended our pause.
+
+        This needs a new connection, because `control` may have been cancelled during a renewal.
+        """
         async with connected(self.address, self._credentials) as node:
             if await _read_unpauses(node) != self._unpauses:
                 raise MomentMissedError(f"another client sent CLIENT UNPAUSE to {self.address}")
@@ -176,7 +182,7 @@ class _Source:
         self._paused_until = await self._take_lease()
 
     async def _take_lease(self) -> float:
-        """Return the time until which writes are certainly paused."""
+        """Send CLIENT PAUSE WRITE, and return the time until which writes are certainly paused."""
         sent = trio.current_time()
         commands = [("CLIENT", "PAUSE", round(self._lease * 1000), "WRITE"), ("INFO", "replication")]
         match await self._control.call_many(commands):

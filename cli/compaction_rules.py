@@ -84,7 +84,10 @@ class RuleCopier:
         self.failures: dict[Rule, str] = {}
 
     async def copy(self, rules: Iterable[Rule], conflicts: set[bytes]) -> None:
-        """Keys in `conflicts` were not copied, so they get no rule."""
+        """Create the rules that the target lacks.
+
+        Keys in `conflicts` were not copied, so they get no rule.
+        """
         owners = self._cluster.key_owners()
         for rule in rules:
             if rule.source in conflicts or rule.destination in conflicts:

@@ -92,7 +92,10 @@ def _read_chunks(path: Path) -> Iterator[bytes]:
 
 
 def _reader(*, verify_checksum: bool = True) -> RdbReader:
-    """The tool does not load plug-ins. So it checks only the framing of their values, as Redis's tools do."""
+    """Create an RDB reader that skips unknown types.
+
+    The tool does not load plug-ins. So it checks only the framing of their values, as Redis's tools do.
+    """
     return RdbReader(verify_checksum=verify_checksum, skips_unknown_types=True)
 
 
@@ -115,7 +118,10 @@ class KeylessSnapshot:
         self._data = bytearray()
 
     def feed(self, chunk: bytes) -> bool:
-        """Returns True once it is complete. Single bytes are parsed, so that it ends between two items."""
+        """Add a chunk, and return True once everything before the first key has arrived.
+
+        Single bytes are parsed, so that it ends between two items.
+        """
         for byte in chunk:
             self._data.append(byte)
             try:

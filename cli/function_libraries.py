@@ -13,7 +13,10 @@ _CONFLICT = "the target has another of that name; run again with --replace to ov
 
 
 async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, replace: bool) -> bool:
-    """Returns False if one is left out. The source keeps them, because all its databases share them."""
+    """Copy the source's function libraries to the cluster.
+
+    Returns False if one is left out. The source keeps them, because all its databases share them.
+    """
     try:
         libraries = await read_libraries(source)
     except ReplyError as error:
@@ -39,7 +42,10 @@ async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, 
 async def load_library(
     cluster: Cluster, name: bytes, code: bytes, *, replace: bool, dry_run: bool = False
 ) -> bool:
-    """Give it to all primaries. Returns False, and changes none, if one keeps another of that name."""
+    """Load a library on all primaries.
+
+    Returns False, and changes nothing, if one has different code under that name and must keep it.
+    """
     targets = [cluster.connection(node.id) for node in cluster.view.primaries]
     present = {target: (await read_libraries(target, "LIBRARYNAME", name)).get(name) for target in targets}
     if (dry_run or not replace) and set(present.values()) - {None, code}:

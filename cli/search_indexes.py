@@ -50,7 +50,10 @@ Definitions: TypeAlias = dict[Name, list[bytes]]
 
 
 async def read_definitions(link: Client) -> Definitions:
-    """Raises ReplyError unless the server is Shoal."""
+    """Read the definitions of search indexes, aliases and synonyms.
+
+    Raises ReplyError unless the server is Shoal.
+    """
     definitions = {}
     for words in expect_list(await link.call("FT._DEFINITIONS"), "reading the search indexes"):
         match words:
@@ -64,7 +67,10 @@ async def read_definitions(link: Client) -> Definitions:
 
 
 async def databases_with_definitions(link: Client) -> list[int]:
-    """Those above 0 with indexes or dictionaries of their own. The others show those of database 0."""
+    """List the databases above 0 that have indexes or dictionaries of their own.
+
+    The others show those of database 0.
+    """
     (numbers,) = await link.call_many([("FT._DATABASES",)])
     return [each for each in numbers if isinstance(each, int)] if isinstance(numbers, list) else []
 
@@ -104,7 +110,11 @@ class IndexCopier:
             await self._copy_synonyms(synonyms, target)
 
     async def _target(self, database: int, names: Iterable[Name]) -> Client | None:
-        """In database 0, one primary takes them to all others. With None, the names have failed."""
+        """Return the connection on which to create a database's definitions.
+
+        In database 0, any primary passes them on to the others. If there is no such connection, this records
+        `names` as failed and returns None.
+        """
         cluster = self._cluster
         if database and not await cluster.has_database(database):
             self._failures |= dict.fromkeys(names, f"{cluster.seed} lacks database {database}")
@@ -123,7 +133,7 @@ class IndexCopier:
         return target
 
     async def _copy_synonyms(self, synonyms: Definitions, target: Client) -> None:
-        """They join those that the index has. Another index of the same name gets none."""
+        """Add synonym groups to the target's indexes, except those that conflicted or failed."""
         for name, words in synonyms.items():
             index = name._replace(command=_CREATE, group=b"")
             if index not in self._conflicts and index not in self._failures:
@@ -156,7 +166,10 @@ class IndexCopier:
                     self._failures[name] = str(error)
 
     async def _read_other_shards(self) -> list[Definitions]:
-        """The first primary may still lack an index, because it was slow, down or flushed."""
+        """Read the definitions of all primaries but the first.
+
+        The first primary may still lack an index, because it was slow, down or flushed.
+        """
         shards = []
         for node in self._cluster.view.primaries[1:]:
             if node.line.slot_bits:  # one without slots keeps its indexes for a while after a flush
@@ -165,7 +178,10 @@ class IndexCopier:
         return shards
 
     async def _copy_to_redis(self, definitions: Definitions, target: Client) -> None:
-        """No index is overwritten, because FT.DROPINDEX deletes the keys of a temporary one."""
+        """Create the missing indexes and aliases on a server other than Shoal.
+
+        No index is overwritten, because FT.DROPINDEX deletes the keys of a temporary one.
+        """
         try:
             listed = _index_names(expect_list(await target.call("FT._LIST"), "listing the search indexes"))
         except ReplyError as error:
@@ -194,7 +210,10 @@ class IndexCopier:
         await self.copy_dictionaries(source, database)
 
     async def copy_dictionaries(self, source: Client, database: int = 0) -> None:
-        """The words join those that the cluster has. Only Shoal can list its dictionaries."""
+        """Merge the source's spelling dictionaries into the cluster's.
+
+        Only Shoal can list its dictionaries.
+        """
         (names,) = await source.call_many([("FT._DICTLIST",)])
         if not isinstance(names, list) or self._dry_run:
             return
@@ -214,7 +233,7 @@ class IndexCopier:
                 self._failures[name] = str(error)
 
     async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
-        """Only its snapshot has whole definitions. FT.INFO omits the aliases and some options."""
+        """Read a Redis server's index definitions from its snapshot. FT.INFO omits aliases and options."""
         (listed,) = await source.call_many([("FT._LIST",)])
         if isinstance(listed, ReplyError) and listed.code == "NOPERM":
             self.note_missed(f"Any search indexes of {source.address} are left out: {listed}")
@@ -267,7 +286,10 @@ def _listed(names: set[Name]) -> str:
 
 
 async def _read_from_snapshot(source: Address, credentials: Credentials) -> Definitions:
-    """The definitions precede the keys, so the download ends early."""
+    """Download the start of a snapshot, and read its index definitions through a temporary server.
+
+    The definitions precede the keys, so the download ends early.
+    """
     start = KeylessSnapshot()
     async with connected(source, credentials) as link, aclosing(receive_snapshot(link)) as chunks:
         async for chunk in chunks:

@@ -9,17 +9,20 @@ from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import seed_addresses
 from shoal.cli.local.ports import is_open
-from shoal.cli.local.selection import select, to_connect
+from shoal.cli.local.selection import select, select_to_connect
 from shoal.cli.local.target import target_folder, target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, obvious_address
 from shoal.cli.network.client import Credentials, connected
-from shoal.cli.topology.usual_ports import usual_address
+from shoal.cli.topology.client_ports import client_port_address
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
-    """Return a usual port, by default of the local cluster. So no command needs to know of plain ports."""
+    """Return the client port of a reachable node, by default of the local cluster.
+
+    A plain port is translated here, so that no command needs to know about proxies.
+    """
     seed = await _first_reachable(given or _find_local(), credentials)
-    return await usual_address(seed, credentials) if given else seed
+    return await client_port_address(seed, credentials) if given else seed
 
 
 async def _first_reachable(candidates: Sequence[Address], credentials: Credentials) -> Address:
@@ -36,7 +39,9 @@ async def _first_reachable(candidates: Sequence[Address], credentials: Credentia
 
 
 def seeds_for_subject(subject: str) -> Sequence[Address]:
-    """`shoal why ADDRESS` asks that node. In the local cluster any node will do, so that it may be down.
+    """Return the seed that a subject such as HOST:PORT implies, or none to use the default server.
+
+    A node of the local cluster implies none, so that it can be explained while it is down.
 
     A number alone may be a slot of the local cluster or of SHOAL_TARGET. Without these, it is a port.
     """
@@ -44,7 +49,7 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
     if target_seeds() or (address is None and target_folder()):
         return ()
     with suppress(CliError):
-        if server := to_connect():
+        if server := select_to_connect():
             return () if address is None or address in server.cluster.addresses else (address,)
     address = address or obvious_address(f"localhost:{subject}")
     return () if address is None else (address,)
@@ -52,7 +57,7 @@ def seeds_for_subject(subject: str) -> Sequence[Address]:
 
 def default_seeds() -> Sequence[Address]:
     """Return port 6379 if no local server can be meant, as in a container. Only for commands that read."""
-    return () if to_connect() else (Address(LOCAL_HOST, DEFAULT_PORT),)
+    return () if select_to_connect() else (Address(LOCAL_HOST, DEFAULT_PORT),)
 
 
 def local_owner(plain: Address) -> LocalServer | None:
@@ -66,13 +71,16 @@ def local_owner(plain: Address) -> LocalServer | None:
 
 
 def seeds_behind(plain: Address, owner: LocalServer) -> Sequence[Address]:
-    """For `shoal why`, which cannot rely on a plain port. Another server may have taken a closed one."""
+    """Return the nodes behind a local plain port, and that port too if no node holds it.
+
+    Another server may have taken a closed one.
+    """
     nodes = seed_addresses(owner.cluster)
     return nodes if is_open(owner.cluster, plain.port) else (plain, *nodes)
 
 
 def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
-    if server := to_connect():
+    if server := select_to_connect():
         return seed_addresses(server.cluster)
     raise CliError("nothing runs in the default folder of shoal up; add the address of any node, HOST:PORT")

@@ -21,7 +21,10 @@ _SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
 
 
 class SnapshotServer:
-    """Starting a server costs more than loading a small file, so one server loads all files in turn."""
+    """A temporary server that loads snapshots.
+
+    Starting a server costs more than loading a small file, so one server loads all files in turn.
+    """
 
     def __init__(self, server: Server, file: Path, link: Client, client: BlockingClient) -> None:
         self._node = server.nodes[0]

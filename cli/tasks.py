@@ -101,7 +101,10 @@ async def wind_down_on_interrupt(
 
 
 async def with_grace_period(seconds: float, work: Callable[[], Awaitable[Result]]) -> Result:
-    """Run `work`. After Ctrl-C or a cancellation, give it `seconds` to finish."""
+    """Run `work`, shielded so that it gets `seconds` to finish after Ctrl-C or any cancellation.
+
+    Unlike with `wind_down_on_interrupt`, a second Ctrl-C does not cut that time short.
+    """
     scope = trio.CancelScope(shield=True)
     results: list[Result] = []
     failures: list[Exception] = []

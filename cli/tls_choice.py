@@ -7,13 +7,16 @@ from dataclasses import fields
 from pathlib import Path
 
 from shoal.cli.local.certificates import client_options
-from shoal.cli.local.selection import to_connect
+from shoal.cli.local.selection import select_to_connect
 from shoal.cli.local.state import load_state
 from shoal.cli.network.tls import TlsOptions
 
 
 def choose_tls(options: Namespace) -> TlsOptions | None:
-    """Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates."""
+    """Return the command's TLS options, or None for plain TCP.
+
+    Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates.
+    """
     if has_certificate_options(options):
         return _given(options)
     directory = _local_directory(options)
@@ -39,6 +42,6 @@ def _local_directory(options: Namespace) -> Path | None:
         return Path(options.dir)
     if getattr(options, "local_dir", None):
         return Path(options.local_dir)
-    if "seeds" in options and not options.seeds and (server := to_connect()):
+    if "seeds" in options and not options.seeds and (server := select_to_connect()):
         return server.directory
     return None

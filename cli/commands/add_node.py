@@ -113,7 +113,11 @@ def _lets_nodes_join(view: Topology) -> bool:
 
 
 async def _read_new_node(view: Topology, link: Client) -> LiveNode:
-    """A node may join by itself at any moment: through its seeds, or in a single shard as a replacement."""
+    """Read the node to add.
+
+    It must be empty, unless it has already joined this cluster. A node may join by itself at any moment:
+    through its seeds, or in a single shard as a replacement.
+    """
     try:
         (node,) = await require_empty([link])
     except CliError:
@@ -132,7 +136,10 @@ def _is_spare_of(view: Topology, node: LiveNode) -> bool:
 
 
 async def _refuse_swapped(view: Topology, new: Client) -> None:
-    """The check of the "cluster" would advise `shoal fix`, which gives all slots to the empty node."""
+    """Raise CliError if the user has swapped the addresses of the new node and the cluster.
+
+    The check of the "cluster" would advise `shoal fix`, which gives all slots to the empty node.
+    """
     if len(view.nodes[0].view) == 1 and not view.claimed_bits:
         with suppress(NotInClusterModeError):
             if any(line.ranges for line in (await read_node(new)).view):
@@ -145,6 +152,7 @@ async def _refuse_swapped(view: Topology, new: Client) -> None:
 async def _find_primary(
     cluster: Cluster, link: Client, new: LiveNode, primary_id: str | None, printer: Printer
 ) -> LiveNode:
+    """Return the named primary for a new replica, or choose one by zone and number of replicas."""
     if new.is_witness:
         raise CliError(f"{new.address} is a witness, which holds no data; add it without a primary")
     view = replace(cluster.view, nodes=tuple(node for node in cluster.view.nodes if node.id != new.id))

@@ -62,7 +62,7 @@ async def run_backup(
         printer.warning(f"Keys that have migrated to node {target} may be missing from this backup.")
     _warn_of_outdated(directory, files, printer)
     if pauses and not backup.is_one_moment:
-        printer.warning(f"Each shard was saved at its own moment: {backup.why_not}")
+        printer.warning(f"Each shard was saved at its own moment: {backup.why_not_one_moment}")
     if not missing:
         printer.ok(f"Backup created into: {directory}")
     is_one_moment = backup.is_one_moment and not missing
@@ -73,7 +73,10 @@ async def run_backup(
 async def _back_up_standalone(
     address: Address, credentials: Credentials, printer: Printer, directory: Path
 ) -> int:
-    """One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it."""
+    """Back up a standalone server.
+
+    One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it.
+    """
     _make_folder(directory)
     line = dataclasses.replace(standalone_entry(address, None), id=_STANDALONE_ID)
     name = snapshot_name(address, line.id)
@@ -87,7 +90,10 @@ async def _back_up_standalone(
 
 
 def _warn_of_outdated(directory: Path, names: Collection[str], printer: Printer) -> None:
-    """They are not deleted, because one may be the last copy of another server's keys."""
+    """Warn of snapshots that are left from an earlier backup.
+
+    They are not deleted, because one may be the last copy of another server's keys.
+    """
     for path in sorted(directory.glob(SNAPSHOT_PATTERN)):
         if path.name not in names:
             printer.warning(f"{path} is of an earlier backup. shoal restore ignores it; you may delete it.")
@@ -125,23 +131,27 @@ class Backup:
         self._pauses = pauses
         self.view = Topology(seed, ())
         self.is_one_moment = False
-        self.why_not = ""
+        self.why_not_one_moment = ""
 
     async def run(self) -> dict[str, int]:
-        """Return the size of each file. `view` then describes the cluster that they show."""
-        placement = await self._survey(waits_for_migrations=True)
+        """Take the snapshots, retrying if keys move meanwhile, and return each file's size.
+
+        `view` then describes the cluster that they show.
+        """
+        placement = await self._read_placement(waits_for_migrations=True)
         missing = _missing_owners(self.view)
         report(self.view, check(self.view), self._printer)
         _make_folder(self._directory)
         for attempt in range(_ATTEMPTS):
             if attempt:
                 self._printer.step("Keys moved or a primary changed meanwhile. Waiting to start again...")
-                placement = await self._settle(missing)
+                placement = await self._wait_until_stable(missing)
             if (files := await self._attempt(placement)) is not None:
                 return files
         raise _gave_up()
 
     async def _attempt(self, placement: Placement) -> dict[str, int] | None:
+        """Save all primaries once. Return the file sizes, or None if keys have moved meanwhile."""
         view = self.view
         if (missing := _missing_owners(view)) and holds_backup(self._directory):
             raise CliError(
@@ -151,13 +161,13 @@ class Backup:
         paths = {name: self._directory / f"{name}.new" for name in addresses}
         try:
             sizes = await self._save({addresses[name]: path for name, path in paths.items()})
-            if await self._survey() != placement:
+            if await self._read_placement() != placement:
                 return None
             self.view = view  # the files are named after its addresses
             for name, path in paths.items():
                 path.replace(self._directory / name)
         except (UnavailableError, ReplyError):
-            if await self._survey() == placement:
+            if await self._read_placement() == placement:
                 raise
             return None
         except OSError as problem:
@@ -171,7 +181,7 @@ class Backup:
         return dict(zip(paths, sizes, strict=True))
 
     async def _save(self, paths: Mapping[Address, Path]) -> list[int]:
-        """Return the size of each file. Snapshots of different moments are better than none."""
+        """Download the snapshots, from one point in time if possible, and return their sizes."""
         for address in paths:
             self._printer.step(f"Node {address} -> Saving RDB...")
         self.is_one_moment = True
@@ -180,24 +190,27 @@ class Backup:
                 if self._pauses:
                     return await save_one_moment(paths, self._credentials, self._printer)
             except MomentMissedError as problem:
-                self.why_not = str(problem)
+                self.why_not_one_moment = str(problem)
             self.is_one_moment = False
         return await for_each(list(paths), lambda node: save_snapshot(node, self._credentials, paths[node]))
 
-    async def _settle(self, already_missing: Sequence[str]) -> Placement:
+    async def _wait_until_stable(self, already_missing: Sequence[str]) -> Placement:
         """Wait until keys stop moving, and any primary that failed during the backup is back or replaced."""
-        placement = await self._survey(waits_for_migrations=True)
+        placement = await self._read_placement(waits_for_migrations=True)
         deadline = trio.current_time() + _SETTLE_TIMEOUT
         while trio.current_time() < deadline:
             await trio.sleep(_QUIET_SECONDS)
             earlier = placement
-            placement = await self._survey(waits_for_migrations=True)
+            placement = await self._read_placement(waits_for_migrations=True)
             if placement == earlier and set(_missing_owners(self.view)).issubset(already_missing):
                 return placement
         raise _gave_up()
 
-    async def _survey(self, *, waits_for_migrations: bool = False) -> Placement:
-        """Reload the view from any known node. Old connections may have timed out during a long snapshot."""
+    async def _read_placement(self, *, waits_for_migrations: bool = False) -> Placement:
+        """Reload the view from any known node, and return a fingerprint of where the keys are.
+
+        Old connections may have timed out during a long snapshot.
+        """
         failures = []
         for seed in dict.fromkeys((self.view.seed, *(node.address for node in self.view.nodes))):
             try:

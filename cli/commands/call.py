@@ -74,7 +74,7 @@ async def run_call(
 
 
 def _report(replies: Sequence[tuple[LiveNode, Reply]], printer: Printer) -> None:
-    """A replica refuses a write, but gets it from its primary."""
+    """Print each node's reply. READONLY from a replica is no error if its primary ran the command."""
     succeeded = {node.id for node, reply in replies if not isinstance(reply, ReplyError)}
     for node, reply in replies:
         lines = format_reply(reply)

@@ -56,7 +56,8 @@ async def run_check(
         for text in warnings:
             printer.warning(text)
         is_waiting = any(each.is_outage for each in durable)
-        if not (sound or is_waiting or health.unchecked or any(line.ranges for line in view.displaced)):
+        has_displaced_owner = any(line.ranges for line in view.displaced)
+        if not (sound or is_waiting or health.unchecked or has_displaced_owner):
             search = " --search-multiple-owners" if search_multiple_owners else ""
             printer.line(
                 f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
@@ -89,7 +90,8 @@ async def run_check(
                 "nodes": describe(view),
             }
         )
-    return 0 if sound and not (strict and (absences or reasons or differences)) else 1
+    fails_strict = strict and (absences or reasons or differences)
+    return 0 if sound and not fails_strict else 1
 
 
 def _check_durability(view: Topology, states: States, printer: Printer) -> list[DurableProblem]:

@@ -23,7 +23,7 @@ from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_r
 from shoal.cli.topology.rejoin import (
     are_one_cluster,
     make_idle_primaries_replicas,
-    read_gaps,
+    read_replacements,
     reconnect,
     wait_for_newcomers,
 )
@@ -97,12 +97,12 @@ async def _wait_if_created(links: Links, printer: Printer) -> bool:
     """Whether the nodes are one cluster, after any that have lost their disks have rejoined it."""
     if await are_one_cluster(links):
         return True
-    if (gaps := await read_gaps(links)) is None:
+    if (replacements := await read_replacements(links)) is None:
         return False
-    if gaps.member.has_single_shard_directive:
-        for node in gaps.newcomers:
+    if replacements.member.has_single_shard_directive:
+        for node in replacements.newcomers:
             printer.step(f"Waiting until {node.address}, which has come back empty, rejoins its shard...")
-    await wait_for_newcomers(links, gaps)
+    await wait_for_newcomers(links, replacements)
     return True
 
 

@@ -27,7 +27,7 @@ async def run_dashboard(
     names: Sequence[str],
     title: str,
 ) -> int:
-    """Runs until it is interrupted."""
+    """Serve the dashboard until the command is interrupted."""
     with _listen(listen) as listener:
         ip, port, *_ = listener.getsockname()
         async with (

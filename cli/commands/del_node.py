@@ -79,6 +79,7 @@ async def run_del_node(
 
 
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
+    """Plan and print the moves that spread a node's slots over the other primaries."""
     if await require_movable(cluster, printer):
         raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
     view = cluster.view
@@ -114,7 +115,10 @@ async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Prin
 
 
 async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:
-    """With a layout, a primary without slots is a spare, and no new shard that needs a replica."""
+    """Give the node's replicas to the primaries with the fewest.
+
+    With a layout, a primary without slots is a spare, and no new shard that needs a replica.
+    """
     spares = {each.id for each in cluster.view.primaries if each.keeps_layout and not each.line.ranges}
     for replica in cluster.view.replicas_of(node.id):
         primary = cluster.view.least_replicated_primary(excluding={node.id, *spares})

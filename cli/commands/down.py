@@ -50,7 +50,10 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
 
 
 async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> int:
-    """These nodes have the only copy of their data. No file is deleted, because no record lists them."""
+    """Kill nodes whose folder is gone, but only with --delete.
+
+    These nodes have the only copy of their data. No file is deleted, because no record lists them.
+    """
     if not delete:
         raise server.explain_loss()
     alive = server.cluster.alive

@@ -199,7 +199,8 @@ async def _wait_until_settled(
         has_other_outage = view.claimed_bits != ALL_SLOTS and not running_unread(view)
         lagging = _uninformed(view, shard)
         lagging += [node.address for node in followers if not await _follows(cluster, node.id, promoted.id)]
-        if ((is_serving or has_other_outage) and not lagging) or trio.current_time() >= deadline:
+        is_settled = (is_serving or has_other_outage) and not lagging
+        if is_settled or trio.current_time() >= deadline:
             break
         with suppress(UnavailableError, ReplyError):  # gossip gets there too, only later
             links = {node.address: cluster.connection(node.id) for node in view.nodes}

@@ -16,19 +16,20 @@ from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
 from shoal.cli.local.state import default_root
-from shoal.cli.migration.arrivals import Arrivals, Tally, open_arrivals, print_result
+from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
 from shoal.cli.migration.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
 from shoal.cli.migration.importer import TARGET_IS_FULL, Importer, Transfer
 from shoal.cli.migration.journal import open_journal
 from shoal.cli.migration.key_copier import KeyCopier, Orphans
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.memory_check import MemoryCheck
 from shoal.cli.migration.progress import progress_for
-from shoal.cli.migration.room import Room
 from shoal.cli.migration.source_keys import Source
 from shoal.cli.migration.target import Target
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
+from shoal.cli.topology.client_ports import has_process
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check
@@ -37,7 +38,6 @@ from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
-from shoal.cli.topology.usual_ports import has_process
 
 _KEYS_NAMED = 10
 _PROBE_TTL_MS = 60_000
@@ -48,7 +48,7 @@ _RESUME = "The keys that have not arrived are still on the source. Run this agai
 class Outcome:
     """What became of the keys."""
 
-    tally: Tally
+    tally: ArrivalCounts
     conflicts: list[bytes]
     why_kept: str
     """Why the source keeps keys that were to be moved, and have not changed."""
@@ -79,11 +79,11 @@ async def run_import(
         await cluster.require_database(wanted[0].target)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
         await _select(cluster, link, transfers[0])
-        room = Room(cluster, replace=options.replace)
-        if await room.read_limits():
+        memory_check = MemoryCheck(cluster, replace=options.replace)
+        if await memory_check.read_limits():
             for each in transfers:
-                await room.measure(link, each.source, into=each.target)
-        room.require(printer, force=force)
+                await memory_check.measure(link, each.source, into=each.target)
+        memory_check.require(printer, force=force)
         has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
         indexes = IndexCopier(cluster, printer, replace=options.replace)
         rules = RuleCopier(cluster)
@@ -126,7 +126,7 @@ async def run_import(
 def _choose_databases(
     address: Address, sizes: Mapping[int, int], indexed: Sequence[int], source: int | None, target: int | None
 ) -> list[Transfer]:
-    """All of them, unless a URL has a number."""
+    """Pair source and target databases: all of them, unless a URL names one."""
     if source is not None:
         return [Transfer(source, source if target is None else target, sizes.get(source, 0))]
     if target is None:
@@ -144,6 +144,7 @@ async def _read_info(link: Client) -> dict[str, str]:
 
 
 def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: Printer) -> None:
+    """Raise CliError if the target is the source itself, a replica, or an unhealthy cluster."""
     if isinstance(cluster, StandaloneGroup):
         if "run_id" in source_info and source_info["run_id"] == cluster.node.info.get("run_id"):
             raise _same_server_error(cluster)
@@ -160,7 +161,10 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
 
 
 async def _refuse_cluster_as_source(cluster: Cluster, link: Client, info: Mapping[str, str]) -> None:
-    """From the target's own plain port, keys would move onto themselves. Its user may lack CONFIG GET."""
+    """Raise CliError if the source is a cluster node or a cluster's proxy.
+
+    From the target's own plain port, keys would move onto themselves. Its user may lack CONFIG GET.
+    """
     if (
         "shoal_version" in info
         and info.get("cluster_enabled") == "0"

@@ -73,7 +73,10 @@ async def _find_node(cluster: LocalCluster, node: Address) -> int:
 
 
 def _node_of_database(action: str, directory: Path, cluster: LocalCluster, database: int) -> int:
-    """Its primary. `resume` and `restart` undo a fault, so they prefer a former one that is still out."""
+    """Return the port of a database's primary.
+
+    `resume` and `restart` undo a fault, so they prefer a former primary that is still paused or down.
+    """
     databases = configured_values(directory, cluster).get("cluster-databases", "1")
     is_whole = databases.isdecimal() and 0 < database < int(databases)
     if not is_whole or not (ports := claimants_of(home_slot(database), directory, cluster)):

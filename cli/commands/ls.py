@@ -70,7 +70,7 @@ def _describe(server: LocalServer, *, is_default: bool) -> Json:
 
 
 def _as_ranges(ports: Sequence[int]) -> str:
-    """Such as 7000-7005,7010."""
+    """Format ports as ranges, such as 7000-7005,7010."""
     runs = groupby(enumerate(sorted(ports)), lambda pair: pair[1] - pair[0])
     spans = ([port for _, port in run] for _, run in runs)
     return ",".join(f"{span[0]}-{span[-1]}" if len(span) > 1 else str(span[0]) for span in spans)

@@ -89,7 +89,9 @@ def _plan(
     ranges: Sequence[SlotRange],
     open_slots: Sequence[OpenSlot],
 ) -> list[Move]:
-    """Slots that an earlier run left open towards the target come first and count as part of `count`.
+    """Plan the moves for the given ranges, or for `count` slots.
+
+    Slots that an earlier run left open towards the target come first and count as part of `count`.
 
     Slots open towards another node are left alone; naming one of them is an error.
     """

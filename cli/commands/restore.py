@@ -21,9 +21,9 @@ from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
 from shoal.cli.function_libraries import load_library
-from shoal.cli.migration.arrivals import Arrivals, Sent, Tally, open_arrivals, print_result
+from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, Sent, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.room import Room
+from shoal.cli.migration.memory_check import MemoryCheck
 from shoal.cli.migration.source_keys import by_owner
 from shoal.cli.migration.target import Target
 from shoal.cli.migration.value_comparison import find_differing
@@ -71,7 +71,7 @@ async def run_restore(
         server = await stack.enter_async_context(open_snapshot_server())
         sizes = {snapshot.path: await _check_file(server, snapshot.path, printer) for snapshot in snapshots}
         if choice := _choose(source_database, target_database):
-            sizes = _only(choice.source, sizes, printer)
+            sizes = _only_database(choice.source, sizes, printer)
         # A script gives --replace on purpose, so only a person is asked.
         asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
         if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
@@ -79,14 +79,16 @@ async def run_restore(
             return 1
         cluster = await stack.enter_async_context(open_any(seed, credentials))
         _require_writable(cluster, printer)
-        used = {path: await _fitting(path, keys, choice, cluster, printer) for path, keys in sizes.items()}
+        used = {
+            path: await _map_databases(path, keys, choice, cluster, printer) for path, keys in sizes.items()
+        }
         parts = _plan(snapshots, last_wins=options.replace)
-        room = Room(cluster, replace=options.replace, may_write=not dry_run)
-        if await room.read_limits():
+        memory_check = MemoryCheck(cluster, replace=options.replace, may_write=not dry_run)
+        if await memory_check.read_limits():
             for part in parts:
                 printer.step(f"Measuring {part.snapshot.path.name}")
-                await _measure(server, part, used[part.snapshot.path], room)
-        room.require(printer, force=force)
+                await _measure(server, part, used[part.snapshot.path], memory_check)
+        memory_check.require(printer, force=force)
         target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
         with open_arrivals(target) as arrivals:
             restorer = Restorer(target, arrivals, printer, options, dry_run=dry_run)
@@ -95,7 +97,7 @@ async def run_restore(
                 for part in parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
                     await restorer.restore(server, part, used[part.snapshot.path], choice)
-                tally = Tally(held=restorer.restored) if dry_run else await arrivals.count()
+                tally = ArrivalCounts(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
@@ -115,9 +117,10 @@ def _choose(source: int | None, target: int | None) -> Choice | None:
     return Choice(numbers[0], numbers[-1]) if numbers else None
 
 
-def _only(
+def _only_database(
     database: int, sizes: Mapping[Path, Mapping[int, int]], printer: Printer
 ) -> dict[Path, dict[int, int]]:
+    """Reduce each snapshot's key counts to the chosen database, and warn of the others."""
     present = {index for keys in sizes.values() for index in keys}
     if present and database not in present:
         raise CliError(
@@ -129,11 +132,13 @@ def _only(
     return {path: {database: keys[database]} if database in keys else {} for path, keys in sizes.items()}
 
 
-async def _measure(server: SnapshotServer, part: Part, databases: Mapping[int, int], room: Room) -> None:
+async def _measure(
+    server: SnapshotServer, part: Part, databases: Mapping[int, int], memory_check: MemoryCheck
+) -> None:
     slots = part.wanted_slots()
     await server.load(part.snapshot.path)
     for index, into in databases.items():
-        await room.measure(server.link, index, _slots_in(index, slots), into=into)
+        await memory_check.measure(server.link, index, _slots_in(index, slots), into=into)
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -148,7 +153,7 @@ def _require_writable(cluster: Cluster, printer: Printer) -> None:
         raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
 
 
-async def _fitting(
+async def _map_databases(
     path: Path, keys: Mapping[int, int], choice: Choice | None, cluster: Cluster, printer: Printer
 ) -> dict[int, int]:
     """Map the snapshot's databases to those of the target, and report the keys that have no place there."""
@@ -165,7 +170,9 @@ async def _fitting(
     return fitting
 
 
-def _summarize(restorer: Restorer, tally: Tally, printer: Printer, *, dry_run: bool, replace: bool) -> None:
+def _summarize(
+    restorer: Restorer, tally: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
+) -> None:
     keys = list(map(text_of, restorer.conflicts))
     libraries = sorted(restorer.conflicting_libraries)
     for kind, names in (("key", keys), ("function library", libraries)):
@@ -211,7 +218,10 @@ class Part(NamedTuple):
 
 
 def _slots_in(database: int, wanted: int) -> int:
-    """A database above 0 moves and fails over as a whole, so its home slot decides for all of its keys."""
+    """Return the slot set to restore from a database.
+
+    A database above 0 moves and fails over as a whole, so its home slot decides for all of its keys.
+    """
     if database == 0:
         return wanted
     return ALL_SLOTS if wanted >> home_slot(database) & 1 else 0
@@ -282,6 +292,7 @@ class Restorer:
     async def restore(
         self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: Choice | None
     ) -> None:
+        """Load one snapshot into the temporary server, and copy its libraries, indexes and keys."""
         slots = part.wanted_slots()
         await server.load(part.snapshot.path)
         link = server.link
@@ -313,7 +324,7 @@ class Restorer:
             await self.indexes.copy_dictionaries(source, into)
 
     async def _copy_split_rules(self, source: Client) -> None:
-        """The payloads carry the other compaction rules."""
+        """Recreate the compaction rules that span two slots. The DUMP payloads carry all others."""
         rules = await read_rules(source)
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
         await self.rules.copy(split, set(self.conflicts))
@@ -342,7 +353,7 @@ class Restorer:
         return payloads
 
     async def _send(self, source: Client, target: Client, payloads: dict[Sent, bytes]) -> list[Sent]:
-        """Return the keys that have the backup's value now."""
+        """RESTORE the keys, record conflicts, and return the keys that now have the backup's value."""
         commands: dict[bytes, Command] = {
             sent.key: ("RESTORE", sent.key, sent.expiry_ms, payload, "ABSTTL", *self._replace)
             for sent, payload in payloads.items()
@@ -359,7 +370,7 @@ class Restorer:
         ]
 
     async def _write(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
-        """Return the keys that exist already."""
+        """Send the RESTORE commands, and return the keys that were refused because they exist."""
         replies = await target.call_many(list(commands.values()), timeout=self._options.timeout_ms / 1000)
         existing = []
         for key, reply in zip(commands, replies, strict=True):

@@ -198,6 +198,7 @@ class Scaler:
             await move_slots(cluster, moves, self.printer, self.options)
 
     async def shrink(self, primaries: int, replicas: int) -> None:
+        """Remove the surplus shards, which must have no slots, and then the surplus replicas."""
         for shard in (await self._shards())[primaries:]:
             if shard.primary.line.ranges:
                 raise CliError(f"{shard.primary.address} still has slots; is another tool moving some?")
@@ -210,7 +211,7 @@ class Scaler:
                 await self._remove(node)
 
     async def set_layout(self, primaries: int, replicas: int) -> None:
-        """A cluster with `cluster-layout` would otherwise wait for the nodes that it has given up."""
+        """Update `cluster-layout`, if it is set. The cluster would otherwise wait for the removed nodes."""
         async with self.open() as cluster:
             if (node := cluster.view.nodes[0]).keeps_layout:
                 command = "CONFIG", "SET", "cluster-layout", f"{primaries} {replicas}"
@@ -222,7 +223,7 @@ class Scaler:
             await let_replicas_vote(self.directory, require_state(self.directory), links)
 
     async def _require_room(self, cluster: Cluster, moves: Sequence[Move]) -> None:
-        """A node with `maxmemory` may evict keys to make room for slots."""
+        """Raise CliError if the moves could cause evictions, unless --yes was given."""
         earlier = len(self.printer.warnings)
         await warn_if_too_large(cluster, moves, self.printer)
         if self.printer.warnings[earlier:] and not self.yes:

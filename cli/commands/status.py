@@ -83,7 +83,7 @@ async def _ask(
 async def _query(
     address: Address, node_id: str | None, process: ProcessIdentity, credentials: Credentials
 ) -> NodeStatus | NoStatus:
-    """A node without a recorded process must have the expected id."""
+    """Read a cluster node's status. A node without a recorded process must have the expected id."""
 
     async def read(link: Client) -> NodeStatus:
         return NodeStatus(await read_node(link), await read_state(link))

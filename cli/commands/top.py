@@ -26,7 +26,7 @@ _REPORT_WIDTH = 120
 
 
 async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> int:
-    """Without a terminal, and on Windows, print the view once."""
+    """Show the live view. Without a terminal, and on Windows, print it once."""
     async with watching(seed, credentials, with_traffic=True) as observer:
         monitor = Monitor(observer)
         console = Console(file=printer.out)

@@ -16,7 +16,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.choice import find_server
 from shoal.cli.tasks import first_of, stop_signals
-from shoal.cli.torture.options import MOVING_FAULTS, OVERLAPPING_FAULTS, SYNC_FAULTS, UPKEEP_FAULTS, FaultKind
+from shoal.cli.torture.options import LAYOUT_FAULTS, MOVING_FAULTS, OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
@@ -35,11 +35,11 @@ def _read_shape(options: Namespace) -> tuple[int, int]:
 
 
 def _read_faults(options: Namespace, primaries: int, replicas: int) -> list[FaultKind]:
-    """By default, all kinds that the other options allow."""
+    """Return the requested kinds of fault, or all that the other options allow. Raises CliError."""
     needs = (
         (SYNC_FAULTS, "--maxmemory and replicas", options.maxmemory and replicas),
         (OVERLAPPING_FAULTS, "--durable", options.durable),
-        (UPKEEP_FAULTS, "--self-managing", options.self_managing),
+        (LAYOUT_FAULTS, "--self-managing", options.self_managing),
         (MOVING_FAULTS, "several shards", primaries > 1),
     )
     unmet = {kind: need for kinds, need, is_met in needs if not is_met for kind in kinds}

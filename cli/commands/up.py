@@ -74,9 +74,9 @@ async def run_up(
         command = choose_command(request, cluster, directory, credentials)
         if cluster.alive and cluster.formed:
             require_in_effect(request, cluster, command)
-            return await _complete(cluster, directory, credentials, printer)
+            return await _ensure_all_running(cluster, directory, credentials, printer)
         await stop_processes(directory, cluster.alive)  # left by a first start that was killed
-        cluster = _place(request, cluster, directory, command, credentials, printer)
+        cluster = _assign_addresses(request, cluster, directory, command, credentials, printer)
         _explain_settings(request, cluster, command, printer)
         with undoing_first_start(directory, cluster):
             return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
@@ -86,7 +86,7 @@ def _is_interactive(printer: Printer) -> bool:
     return printer.is_terminal and not printer.as_json and sys.stdin.isatty()
 
 
-def _place(
+def _assign_addresses(
     request: UpRequest,
     recorded: LocalCluster,
     directory: Path,
@@ -152,7 +152,7 @@ def _remove_if_empty(directory: Path) -> None:
         directory.rmdir()
 
 
-async def _complete(
+async def _ensure_all_running(
     cluster: LocalCluster, directory: Path, credentials: Credentials, printer: Printer
 ) -> int:
     """Start the dead members of a running cluster, and resume the paused ones."""
@@ -223,7 +223,10 @@ async def _start(
 
 
 def _warn_of_shared_directives(command: ServerCommand, banner: Banner, printer: Printer) -> None:
-    """A node shares a directive that has changed since its last start. An unchanged one undoes nothing."""
+    """Warn of directives on the command line that the cluster's shared state overrides.
+
+    A node shares a directive that has changed since its last start. An unchanged one undoes nothing.
+    """
     shared = ",".join(node.state.get("cluster_shared_overrides", "") for node in banner.view.nodes)
     if names := sorted({name for name, _ in groups_of(command.directives)} & set(shared.split(","))):
         printer.warning(
@@ -255,7 +258,10 @@ async def _bring_up(
     nodes: LocalNodes,
     printer: Printer,
 ) -> Banner:
-    """If a connection is lost because a node exited, report the exit."""
+    """Wait until the started nodes serve, finish their setup, and read the banner.
+
+    If a connection is lost because a node exited, report the exit.
+    """
     try:
         async with when_ready(cluster, members, credentials, printer) as links:
             for port, wanted in nodes.switches.items():

@@ -41,7 +41,10 @@ async def run_why(
     database: int,
     plain_port: int | None,
 ) -> int:
-    """Returns 1 if a problem affects the subject. Without a `text`, that is the database."""
+    """Diagnose the subject that `text` names, and return 1 if a problem affects it.
+
+    Without a `text`, the subject is the selected database, or else the cluster.
+    """
     observer, findings = await _investigate(seed, credentials)
     survey = observer.survey
     if local := local_cluster(seed):
@@ -123,7 +126,7 @@ def _print_summary(finding: Finding, printer: Printer) -> None:
 
 
 async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:
-    """Watch for as few rounds as it takes to tell what lasts."""
+    """Poll the cluster until lasting problems can be told from transient ones, and return them."""
     diagnosis = Diagnosis()
     try:
         async with watching(seed, credentials) as observer:

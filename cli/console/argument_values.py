@@ -14,7 +14,7 @@ OMITTED_SEED = "\0"
 
 
 def one_server(text: str) -> Seeds:
-    """One address or URL."""
+    """Parse exactly one address or URL."""
     try:
         found = parse_seeds(text)
     except ValueError as problem:
@@ -25,26 +25,26 @@ def one_server(text: str) -> Seeds:
 
 
 def path_name(text: str) -> str:
-    """Any path but the empty one, which an unset variable gives, and which would select a default."""
+    """Accept any path but an empty one, which comes from an unset variable and would select a default."""
     if not text.strip():
         raise argparse.ArgumentTypeError("the path is empty")
     return text
 
 
 def integer(text: str, minimum: int, maximum: int) -> int:
-    """A plain decimal number within bounds."""
+    """Parse a decimal number within bounds."""
     if not (text.isascii() and text.isdigit() and len(text) < 10 and minimum <= int(text) <= maximum):
         raise argparse.ArgumentTypeError(f"{text!r} is not a number from {minimum} to {maximum}")
     return int(text)
 
 
 def natural(text: str) -> int:
-    """0 or more."""
+    """Parse an integer of at least 0."""
     return integer(text, 0, 10**9)
 
 
 def positive(text: str) -> int:
-    """1 or more."""
+    """Parse an integer of at least 1."""
     return integer(text, 1, 10**9)
 
 
@@ -63,14 +63,14 @@ def seconds(text: str) -> float:
 
 
 def slot_amount(text: str) -> int:
-    """A number of slots, at least one."""
+    """Parse a number of slots, at least one."""
     if "," in text or "-" in text[1:]:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number of slots; to name slots, use --ranges")
     return integer(text, 1, SLOT_COUNT)
 
 
 def ranges(text: str) -> Sequence[tuple[int, int]]:
-    """Single slots and inclusive ranges, such as `0-99,200`."""
+    """Parse single slots and inclusive ranges, such as `0-99,200`."""
     ranges: list[tuple[int, int]] = []
     for part in text.split(","):
         first, dash, last = (arg.strip() for arg in part.partition("-"))
@@ -81,7 +81,7 @@ def ranges(text: str) -> Sequence[tuple[int, int]]:
 
 
 def weight(text: str) -> tuple[str, Fraction]:
-    """`NODE=WEIGHT`. The weight is parsed as an exact fraction."""
+    """Parse `NODE=WEIGHT`, with the weight as an exact fraction."""
     node, _, weight = text.rpartition("=")
     try:
         value = (
@@ -95,7 +95,7 @@ def weight(text: str) -> tuple[str, Fraction]:
 
 
 def percentage(text: str) -> float:
-    """From 0 to 100."""
+    """Parse a number from 0 to 100."""
     try:
         value = float(text)
     except ValueError:
@@ -152,5 +152,5 @@ class NodeAction(SeedAction):
 
 
 def _is_bare_host(text: str) -> bool:
-    """Neither a port nor `HOST:PORT`; an IPv6 address has more colons."""
+    """Whether the text is neither a port nor `HOST:PORT`. An IPv6 address has more colons."""
     return not text.isdecimal() and text.count(":") != 1

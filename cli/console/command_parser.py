@@ -41,7 +41,7 @@ class SubcommandParser(argparse.ArgumentParser):
         self._groups[title] = self._commands._choices_actions[listed:]
 
     def format_help(self) -> str:
-        """argparse would put all commands in one list."""
+        """Format the help with the commands in groups. argparse would put all commands in one list."""
         formatter = self.formatter_class(prog=self.prog)
         formatter.add_usage(self.usage, self._actions, [])
         formatter.add_text(self.description)

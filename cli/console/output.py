@@ -90,7 +90,7 @@ class Printer:
         self.warnings.clear()
 
     def table(self, header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-        """Columns as wide as their widest cell, two spaces apart."""
+        """Print rows in aligned columns."""
         cells = [[escape(cell) for cell in row] for row in (header, *rows)]
         widths = [max(len(row[column]) for row in cells) for column in range(len(header))]
         for number, row in enumerate(cells):

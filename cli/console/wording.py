@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 def count(number: int, noun: str) -> str:
-    """`1 key`, `2 keys`, `2 function libraries`. The noun is given in the singular."""
+    """Format a number with its singular or plural noun: `1 key`, `2 function libraries`."""
     if number == 1:
         return f"1 {noun}"
     if noun.endswith("y") and not noun.endswith(("ay", "ey", "oy")):

@@ -39,12 +39,12 @@ class Declaration:
         raise NotImplementedError
 
     def run(self, options: Namespace, printer: Printer) -> int:
-        """Return the exit status."""
+        """Run the command, and return its exit status."""
         raise NotImplementedError
 
 
 class Command(Declaration):
-    """The usual kind: it takes --json and credentials, and runs under trio."""
+    """A command that takes --json and credentials, and runs under trio, as most do."""
 
     name: str
     summary: str

@@ -185,7 +185,7 @@ class Down(Command):
         _add_directory(parser)
 
     def prepare(self, options: Namespace) -> None:
-        from shoal.cli.local.selection import to_delete
+        from shoal.cli.local.selection import select_to_delete
 
         refuse_inside_run(self.name)
         if options.delete and options.database is not None:
@@ -194,7 +194,7 @@ class Down(Command):
                 ["To empty one, use FLUSHDB. To erase the server, give its --dir from shoal ls."],
             )
         options.meant = (
-            to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
+            select_to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
         )
         options.dir = _require_host(options, options.meant).directory
 
@@ -210,7 +210,7 @@ class Ls(Command):
     examples = "  shoal ls\n  shoal ls --json"
 
     def add_options(self, parser: ArgumentParser) -> None:
-        """It has only the common ones."""
+        """Add nothing: `ls` has only the common options."""
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.ls import run_ls
@@ -307,7 +307,7 @@ class Logs(Command):
 
 
 class OnNode(Command):
-    """The commands that act on one node differ only in their names."""
+    """`shoal stop`, `kill`, `pause`, `resume` or `restart`, which all have the same options."""
 
     reads_database = True
 
@@ -353,7 +353,10 @@ def _add_port(parser: ArgumentParser, text: str = "port of a node (default: what
 
 
 def _require_host(options: Namespace, server: LocalServer) -> LocalServer:
-    """The URL of another machine must not stop a local server that has the same port."""
+    """Return the server, or raise CliError if the user has named another host.
+
+    The URL of another machine must not stop a local server that has the same port.
+    """
     if options.host not in (None, server.cluster.host, LOCAL_HOST, "localhost"):
         raise CliError(f"{options.host} is not the host of {server.name}; see shoal ls")
     return server
@@ -373,10 +376,10 @@ def _given_directory(options: Namespace) -> Path | None:
 
 def _choose(options: Namespace) -> LocalServer:
     """Return the server that a command is for. Say which one that is, if it is not obvious."""
-    from shoal.cli.local.selection import to_manage
+    from shoal.cli.local.selection import select_to_manage
     from shoal.cli.local.target import target_folder
 
-    server, has_others = to_manage(_given_directory(options), options.port)
+    server, has_others = select_to_manage(_given_directory(options), options.port)
     if has_others and not (options.dir or options.port or target_folder()):
         print_stderr(escape(f"Using {server.name}. For the other local servers, see shoal ls."))
     return _require_host(options, server)

@@ -6,7 +6,7 @@
 - faults.py, rules.py: faults on single commands, and recordings.
 - directives.py: a node's configuration.
 - clock.py, snapshots.py: the nodes' time, and the data that they start with.
-- health.py, administration.py, isolation.py, open_slots.py: when a cluster is ok; forming and resharding it.
+- health.py, administration.py, isolation.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.
 
 Only administration.py imports trio at the top, and only following_clients.py imports redis-py there. A single

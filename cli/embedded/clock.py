@@ -14,7 +14,10 @@ from shoal.cli.embedded.errors import Error
 
 
 class Clock(NamedTuple):
-    """Every node computes the same time from this, whenever it starts."""
+    """The settings of the simulated clock.
+
+    Every node computes the same time from this, whenever it starts.
+    """
 
     follows: bool = False
     """Whether the time is that of this program, unless it is set."""

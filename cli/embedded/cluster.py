@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import product
 from pathlib import Path
@@ -16,8 +16,7 @@ from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.health import find_problem, own_entry, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
-from shoal.cli.embedded.open_slots import open_slot
-from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.process import REPLY_TIMEOUT, NodeProcess
 from shoal.cli.embedded.snapshots import Contents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -94,7 +93,10 @@ class ClusterNodes(NodeGroup):
 
     @property
     def plain_node(self) -> Node:
-        """The node of `plain_url`: the last of those that faults affect least. It starts as a replica."""
+        """The proxy node of `plain_url`: the last of those that faults affect least.
+
+        It starts as a replica.
+        """
         if not self._is_plain:
             raise Error(f"this {type(self).__name__} has no plain ports; create it with plain=True")
         return self._least_affected(self._processes[::-1])
@@ -144,7 +146,7 @@ class ClusterNodes(NodeGroup):
         return owner
 
     def _database_elsewhere(self, key: str | bytes, owner: Node) -> int:
-        """A database above 0 that has the key, if `owner` has it in none. Otherwise 0."""
+        """Return a database above 0 that has the key on another node, or 0 if `owner` or nobody has it."""
         if find_problem(self._processes):  # the commands might wait for a failover
             return 0
         holders = {}
@@ -163,6 +165,7 @@ class ClusterNodes(NodeGroup):
         return self._owner_of(self._home_of(db))
 
     def _home_of(self, db: int) -> int:
+        """Return the home slot of a database: the slot whose owner stores all its keys."""
         state = self._process_of(self.plain_node).info("CLUSTER", "INFO")
         databases = int(state.get("cluster_databases", 1))
         if not 0 < db < databases:
@@ -323,6 +326,7 @@ class ClusterNodes(NodeGroup):
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
 
     def _load(self, contents: Contents) -> None:
+        """Load a snapshot's contents, each key on its owner, and wait for the replicas."""
         primaries = self._processes[: self._primary_count]
         if contents.split_rule and len(primaries) > 1:  # on two shards, it would stop without an error
             raise Error(f"the keys of the compaction rule {contents.split_rule} need one hash tag")
@@ -440,7 +444,7 @@ class Cluster(ClusterNodes):
         if target is None:
             raise Error("a migration needs a second primary")
         try:
-            open_slot(slot, self._disturb(source), self._disturb(target), keys)
+            _open_slot(slot, self._disturb(source), self._disturb(target), keys)
             yield target
         except BaseException:
             with suppress(Error):  # it would hide the test's own failure
@@ -476,3 +480,16 @@ def fix_ports(cluster: ClusterNodes, ports: FixedPorts) -> None:
 
 def _slot_of(key: str | bytes) -> int:
     return key_slot(key.encode() if isinstance(key, str) else key)
+
+
+def _open_slot(slot: int, source: NodeProcess, target: NodeProcess, keys: Sequence[str | bytes]) -> None:
+    """Mark a slot as migrating, and move these of its keys to the target. Raises Error."""
+    target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    try:
+        source.call("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    except Error:  # for example, it is the home slot of a whole database
+        target.call("CLUSTER", "SETSLOT", slot, "STABLE")
+        raise
+    login = ("AUTH", target.password) if target.password else ()
+    timeout_ms = round(REPLY_TIMEOUT * 1000)
+    source.call("MIGRATE", LOCAL_HOST, target.port, "", 0, timeout_ms, *login, "KEYS", *keys)

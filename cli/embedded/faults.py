@@ -32,7 +32,7 @@ _MAX_SECONDS = 86400
 
 
 class NeverFiredError(Error, AssertionError):
-    """unittest counts only an AssertionError as a failure."""
+    """Raised when a fault has matched no command. unittest counts only an AssertionError as a failure."""
 
 
 class CommandFaults(ABC):
@@ -95,6 +95,7 @@ def has_fault_rule(process: NodeProcess) -> bool:
 
 
 def _selection(command: str | None, key: str | bytes | None, count: int | None, skip: int) -> dict[str, Any]:
+    """Validate the arguments that select commands, and return them as options of a rule."""
     if not (isinstance(command, str | None) and isinstance(key, str | bytes | None)):
         raise TypeError("command is one name, and key is one pattern")
     if command is not None and not 1 <= len(command.split()) <= 2:
@@ -113,6 +114,7 @@ def _selection(command: str | None, key: str | bytes | None, count: int | None, 
 
 
 def _effect(kind: str, error: str | None, seconds: float | None) -> dict[str, Any]:
+    """Validate the arguments that say what a fault does, and return them as options of a rule."""
     if kind not in KINDS:
         raise ValueError(f"the kinds of fault are {', '.join(KINDS)}, not {kind!r}")
     if (error is not None and kind != "error") or (seconds is not None and kind != "delay"):
@@ -130,6 +132,7 @@ def _effect(kind: str, error: str | None, seconds: float | None) -> dict[str, An
 
 @contextmanager
 def _fault(processes: list[NodeProcess], kind: str, options: dict[str, Any], target: str) -> Iterator[None]:
+    """Apply a fault within the block, and raise NeverFiredError if it hits no command."""
     __tracebackhide__ = True
     with closing(Rule(processes[0].home.parent, kind, **options)) as rule:
         with _in_force(processes, rule):

@@ -14,13 +14,13 @@ import redis.asyncio
 
 from shoal.cli.embedded.clock import real_seconds
 
-PATIENCE_SECONDS = 10
+RETRY_TIMEOUT_SECONDS = 10
 _PAUSE_SECONDS = 0.02
 
 
 class Client(redis.Redis):
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        deadline = real_seconds() + PATIENCE_SECONDS
+        deadline = real_seconds() + RETRY_TIMEOUT_SECONDS
         while True:
             try:
                 return super().execute_command(*args, **options)  # type: ignore[no-untyped-call]
@@ -37,7 +37,7 @@ class Client(redis.Redis):
 
 class AsyncClient(redis.asyncio.Redis):
     async def execute_command(self, *args: Any, **options: Any) -> Any:
-        deadline = real_seconds() + PATIENCE_SECONDS
+        deadline = real_seconds() + RETRY_TIMEOUT_SECONDS
         while True:
             try:
                 return await super().execute_command(*args, **options)  # type: ignore[no-untyped-call]
@@ -53,7 +53,10 @@ class AsyncClient(redis.asyncio.Redis):
 
 
 def _sentinels_of(pool: Any) -> Any:
-    """Each client has its own connections to the Sentinels, which redis-py leaves open."""
+    """Return a pool's Sentinel clients.
+
+    Each client has its own connections to the Sentinels, which redis-py leaves open.
+    """
     return pool.sentinel_manager.sentinels
 
 

@@ -172,6 +172,7 @@ class NodeGroup(CommandFaults):
         self._clear()
 
     def _rebuild(self) -> None:
+        """Replace all processes by new ones without files, at the same addresses."""
         self._needs_rebuild = True
         for process in self._processes:
             process.kill()
@@ -182,6 +183,7 @@ class NodeGroup(CommandFaults):
         self._bring_up()
 
     def _clear(self) -> None:
+        """Reset the data and the clock of the running nodes."""
         for process in self._processes:
             process.unpause_clients()
         self._flush()
@@ -285,7 +287,7 @@ def is_disturbed(group: NodeGroup) -> bool:
 
 
 def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:
-    """Change the arguments that need no new process. Returns whether a reset must follow."""
+    """Set a running group's snapshot and clock mode. Returns whether a reset must follow."""
     needs_reset = bool(snapshot or group._snapshot) or is_disturbed(group)
     group._snapshot = snapshot
     group._follows_clock = follow_clock

@@ -56,6 +56,7 @@ def _sides(processes: Sequence[NodeProcess]) -> Iterator[list[NodeProcess]]:
 
 
 def _problems(side: Sequence[NodeProcess]) -> Iterator[str]:
+    """Yield the reasons why one side of a partition is not a healthy cluster."""
     views = {process: {entry.id: entry for entry in read_view(process)} for process in side}
     own = {process: own_entry(list(view.values())) for process, view in views.items()}
     if (missing := SLOT_COUNT - sum(count_slots(entry.ranges) for entry in own.values())) > 0:

@@ -80,6 +80,7 @@ class Node:
         return read_log(self._process.home)
 
     def _reveal(self) -> NodeProcess:
+        """Return the process, and note that its address has been given out."""
         self._process.is_address_known = True
         return self._process
 

@@ -134,7 +134,7 @@ class NodeProcess:
         self.kill()
 
     def prepare_for_crash(self) -> None:
-        """Wait for the end of a turn, and save the `setup` unless an earlier crash has saved one."""
+        """Let the node finish its event loop iteration, and save its `setup` if none is saved yet."""
         path = self.home / "setup.json"
         with suppress(Error, FileNotFoundError):
             self.request(_END_OF_TURN_TIMEOUT, save_setup=str(path) if self.setup is None else "")

@@ -45,7 +45,10 @@ class Received(NamedTuple):
 
 
 class Rule:
-    """Nodes append to its file: a line for each command if `kind` is "record", or a byte for each match."""
+    """A fault or recording that nodes apply to commands.
+
+    Nodes append to its file: a line for each command if `kind` is "record", or else a byte for each match.
+    """
 
     def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
         descriptor, self.path = tempfile.mkstemp(prefix="shoal-rule-", dir=directory)

@@ -118,7 +118,7 @@ class Server(NodeGroup):
         return [process]
 
     def _update_files(self, directory: Path, home: Path) -> None:
-        """Bring the file that the node will load up to date from the other one (see storage.py)."""
+        """Convert between snapshot and AOF if the node would otherwise load the outdated one."""
         storage = Storage.from_values(directory, effective_values(home, ()))
         is_in_aof = storage.is_data_in_aof()
         if is_in_aof is False and storage.uses_aof:

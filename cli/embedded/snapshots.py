@@ -71,7 +71,7 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
 
 
 def _merge(source: Path, target: Address, password: str) -> None:
-    """`shoal restore` knows which shard's copy of a key counts."""
+    """Load a backup of several shards with `shoal restore`, which knows which copy of a key counts."""
     command = [sys.executable, "-P", "-m", "shoal", "restore", str(target), str(source)]
     environment = os.environ | {"REDISCLI_AUTH": password}
     done = subprocess.run(command, env=environment, input="", capture_output=True, text=True, check=False)
@@ -100,6 +100,7 @@ def definitions_of(db: int, call: Callable[..., Frame]) -> Iterator[Command]:
 
 
 def _split_rules(client: BlockingClient) -> Iterator[str]:
+    """Yield the time series compaction rules whose two keys are in different slots."""
     client.call("SELECT", 0)
     for keys in client.scan("COUNT", 1000, "TYPE", "TSDB-TYPE"):
         for key in keys:
@@ -121,7 +122,7 @@ def _keys(client: BlockingClient, db: int) -> Iterator[tuple[bytes, Command]]:
 
 
 def all_commands(contents: Contents) -> list[Command]:
-    """For a node that takes every key."""
+    """Return the commands that load all of a snapshot's contents through one connection."""
     commands = [*contents.functions, *contents.definitions]
     for db, keys in contents.keys.items():
         commands += (("SELECT", db), *keys.values())

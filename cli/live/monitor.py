@@ -38,8 +38,8 @@ class Monitor:
         self._slow_log = workload.MergedSlowLog()
         self.overview = self._summarize(observer.survey)
 
-    async def update(self, patience: float = INTERVAL_SECONDS) -> None:
-        await self._observer.next_round(patience)
+    async def update(self, timeout: float = INTERVAL_SECONDS) -> None:
+        await self._observer.next_round(timeout)
         self.overview = self._summarize(self._observer.survey)
 
     def latest(self, rounds: int) -> list[Sample]:
@@ -109,7 +109,10 @@ def _description(survey: Survey) -> str:
 
 
 def _serving(survey: Survey, nodes: Sequence[NodeRow], findings: Sequence[Finding]) -> int:
-    """A slot can seem to have no owner while it moves, so only a lasting finding counts."""
+    """Count the slots that clients can use.
+
+    A slot can seem to have no owner while it moves, so only a lasting finding counts.
+    """
     if not (survey.is_cluster and survey.live):
         return 0
     uncovered = sum(each.slots.bit_count() for each in findings if each.cause == "uncovered-slot")
@@ -117,7 +120,10 @@ def _serving(survey: Survey, nodes: Sequence[NodeRow], findings: Sequence[Findin
 
 
 def _event_rows(newest_first: list[Event], survey: Survey) -> list[EventRow]:
-    """The votes of a large cluster must not push out the failover that they are about."""
+    """Return the newest events, with a separate limit for minor ones.
+
+    The votes of a large cluster must not push out the failover that they are about.
+    """
     details = [event for event in newest_first if is_detail(event)][:EVENTS_SHOWN]
     others = [event for event in newest_first if not is_detail(event)][:EVENTS_SHOWN]
     shown = {*details, *others}

@@ -21,7 +21,10 @@ class NodeRows:
         self._colors: dict[str, int] = {}
 
     def update(self, survey: Survey) -> list[NodeRow]:
-        """Nodes that are down come first, then those with a warning. The others are grouped by shard."""
+        """Build the table's rows.
+
+        Nodes that are down come first, then those with a warning. The others are grouped by shard.
+        """
         self._assign_colors(survey)
         rows = [_row(survey, member, self._colors.get(member.id)) for member in survey.members.values()]
         rows.sort(
@@ -30,7 +33,10 @@ class NodeRows:
         return rows
 
     def _assign_colors(self, survey: Survey) -> None:
-        """A shard keeps its color through a failover, because the replica had it already."""
+        """Give each shard its own color.
+
+        A shard keeps its color through a failover, because the replica had it already.
+        """
         by_shard: dict[str, int] = {}
         for owner in sorted(
             survey.primaries, key=lambda each: (each.id not in self._colors, ranges_of(each.slots))
@@ -104,7 +110,7 @@ def _add_rates(row: NodeRow, reading: Reading) -> None:
 
 
 def _lag(survey: Survey, replica: Member, reading: Reading) -> float | None:
-    """Offsets can be compared only within one history."""
+    """Return a replica's lag in bytes, or None unless it has its primary's replication ID."""
     primary = survey.members.get(replica.line.primary_id or "")
     source = primary.reading if primary is not None and not primary.is_late else None
     if source is None or source.fields.get("master_replid") != reading.fields.get("master_replid"):
@@ -141,7 +147,7 @@ def _ago(reading: Reading, moment: float) -> str:
 
 
 def _last_save(reading: Reading) -> str:
-    """Empty if there has been none. INFO then gives the time of the start."""
+    """Say how long ago the node saved. Empty if it never did, although INFO then gives its start time."""
     saved = reading.number("rdb_last_save_time")
     is_after_start = (reading.clock or reading.time) - saved < (reading.uptime or 0) - 2
     has_succeeded = reading.number("rdb_saves") > reading.number(

@@ -26,7 +26,10 @@ _CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript
 
 
 def build_http_server(monitor: Monitor, names: Sequence[str], token: str) -> HttpServer:
-    """`names` are the host names under which browsers may ask, besides localhost and IP addresses."""
+    """Build the dashboard's server.
+
+    `names` are the host names under which browsers may ask, besides localhost and IP addresses.
+    """
 
     def state(*, with_values: bool) -> object:
         overview = monitor.overview if with_values else monitor.overview.without_values()
@@ -52,7 +55,10 @@ async def _fixed_page(response: Response) -> Response:
 
 
 def _json_page(monitor: Monitor, document: Callable[[], object]) -> Page:
-    """The document is encoded once for each round, however many browsers ask."""
+    """Return a route that serves a document as JSON.
+
+    The document is encoded once for each round, however many browsers ask.
+    """
     encoded_for = None
     body = b""
 
@@ -67,7 +73,10 @@ def _json_page(monitor: Monitor, document: Callable[[], object]) -> Page:
 
 
 def _refusal(names: Collection[str], _peer: str, host: str) -> str | None:
-    """Stop DNS rebinding: a web site can point its own name at this port, and then read the page."""
+    """Return a refusal if the Host header is not allowed, or None.
+
+    This stops DNS rebinding, in which a web site points its own name at this port to read the page.
+    """
     name = re.sub(r":[0-9]*$", "", host).lower()
     if name in names or is_ip(name.removeprefix("[").removesuffix("]")):
         return None

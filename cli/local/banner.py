@@ -54,6 +54,8 @@ _STANDALONE_CLIENTS = (
 
 @dataclass(frozen=True, slots=True)
 class Banner:
+    """The summary that `shoal up` prints: the nodes, and how clients connect."""
+
     info: Mapping[str, str]
     """The INFO fields of the first node."""
     view: Topology
@@ -67,6 +69,7 @@ class Banner:
     def print(
         self, cluster: LocalCluster, directory: Path, seconds: float, printer: Printer, *, is_detached: bool
     ) -> None:
+        """Print the node table and the client settings, or the same facts as JSON."""
         nodes = self.view.nodes
         seeds = [node.address for node in nodes] or cluster.addresses
         files = client_files(directory) if cluster.tls else {}
@@ -125,13 +128,14 @@ class Banner:
 
     @property
     def _database(self) -> int:
-        """The one for an application. Directives can open a plain port on a cluster without databases."""
+        """The database to recommend to an application, or 0 if the cluster has no other."""
         return FIRST_DATABASE if self.view.databases > FIRST_DATABASE else 0
 
     def _url(self, address: Address, files: Mapping[str, str]) -> str:
         return plain_url(address, self._database, has_password=self.has_password, tls_files=files)
 
     def _plain_lines(self, address: Address, files: Mapping[str, str]) -> dict[str, list[str]]:
+        """Return the banner's lines for clients that use the proxy (the plain port)."""
         advice = list(_PLAIN_CLIENTS)
         if self.view.whole_databases and not self.shard:
             advice += [line.format(last=self.view.databases - 1) for line in _WHOLE_DATABASES]
@@ -144,10 +148,13 @@ class Banner:
         }
 
     def _queue_lines(self, cluster: LocalCluster, directory: Path, *, is_alone: bool) -> dict[str, list[str]]:
-        """The commands that give this cluster what it lacks for that. They keep its keys and its URL."""
+        """Return the commands that would make this cluster safe for job queues, if it is not yet.
+
+        They enable durable mode and at-least-once pops, and keep the keys and the URL.
+        """
         values = configured_values(directory, cluster)
-        is_usual = is_alone and directory.name == str(FIRST_PORT)
-        where = "" if is_usual else f" --dir {shlex.quote(str(directory))}"
+        is_default = is_alone and directory.name == str(FIRST_PORT)
+        where = "" if is_default else f" --dir {shlex.quote(str(directory))}"
         options = where + " --askpass" * self.has_password
         steps = []
         directives = ""
@@ -170,6 +177,7 @@ class Banner:
     def _client_lines(
         self, seeds: list[Address], files: Mapping[str, str], *, is_alone: bool
     ) -> dict[str, list[str]]:
+        """Return the banner's lines for Sentinel, cluster or standalone clients, as the server requires."""
         first = self.shard.address if self.shard else seeds[0]
         login = " --askpass" if self.has_password else ""
         options = f"{' -c' if self.view.nodes else ''}{self._cli_options(first, files)}"

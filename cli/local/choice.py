@@ -120,7 +120,10 @@ def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalClust
 
 
 def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
-    """A cluster keeps its plain ports unless it is given others. 0 asks for free ones, if it has none."""
+    """Return `cluster` with the first proxy port that the request asks for.
+
+    A cluster keeps its plain ports unless it is given others. 0 asks for free ones, if it has none.
+    """
     if not request.plain or (cluster.plain_port and not request.plain_port):
         return cluster
     first = DEFAULT_PORT if request.plain_port is None else request.plain_port
@@ -136,6 +139,7 @@ def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
 
 
 def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalCluster) -> None:
+    """Raise CliError if the request contradicts the server that the folder already holds."""
     holds = f"{recorded.directory} holds"
     address = recorded.addresses[0]
     anew = advice_for_new(Path(recorded.directory))
@@ -173,7 +177,10 @@ def _require_movable(cluster: LocalCluster) -> None:
 
 
 def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:
-    """All nodes must get the directives of --plain at once, and only Shoal starts with them."""
+    """Raise CliError unless an existing cluster can be converted to --plain.
+
+    All nodes must get the directives of --plain at once, and only Shoal starts with them.
+    """
     directory = Path(cluster.directory)
     if cluster.alive:
         raise CliError(
@@ -193,7 +200,7 @@ def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:
 def choose_command(
     request: UpRequest, cluster: LocalCluster, directory: Path, credentials: Credentials
 ) -> ServerCommand:
-    """How to start each node of `cluster`."""
+    """Build the command that starts each node, from the request and the directives of earlier starts."""
     require_names(request.directives)
     refuse_lone_password(request.directives, credentials)
     settings = initial_settings(
@@ -222,12 +229,13 @@ def choose_command(
 def require_in_effect(request: UpRequest, cluster: LocalCluster, command: ServerCommand) -> None:
     """Raise CliError if the nodes of a running cluster were not started as `request` asks."""
     values = effective_values(_first_home(Path(cluster.directory), cluster), ())
-    if (
-        not are_same(command.directives, cluster.directives)
-        or (request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(request.node_timeout))
-        or request.host not in (None, cluster.listens_on)
-        or (request.server is not None and tuple(command.program) != cluster.program)
-    ):
+    has_other_directives = not are_same(command.directives, cluster.directives)
+    has_other_timeout = request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(
+        request.node_timeout
+    )
+    has_other_host = request.host not in (None, cluster.listens_on)
+    has_other_program = request.server is not None and tuple(command.program) != cluster.program
+    if has_other_directives or has_other_timeout or has_other_host or has_other_program:
         raise CliError(
             f"the {cluster.kind} is running with other directives, another --host or another --server; "
             f"to change them, first run shoal down --dir {cluster.directory}"

@@ -12,7 +12,10 @@ _TLS_OPTIONS = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile":
 
 
 def plain_url(address: Address, database: int, *, has_password: bool, tls_files: Mapping[str, str]) -> str:
-    """redis-py reads its certificates from the URL, and so do the libraries on top of it."""
+    """Build a client URL, with a placeholder for the password.
+
+    redis-py reads its certificates from the URL, and so do the libraries on top of it.
+    """
     login = f":{HIDDEN_PASSWORD}@" * has_password
     url = f"{'rediss' if tls_files else 'redis'}://{login}{address}/{database}"
     if not tls_files:
@@ -22,7 +25,7 @@ def plain_url(address: Address, database: int, *, has_password: bool, tls_files:
 
 
 def plain_settings(url: str) -> dict[str, list[str]]:
-    """The lines for each library. The first one names the URL for the others."""
+    """Return sample settings for each client library. The first one names the URL for the others."""
     return {
         "URL": [f"REDIS_URL = {url!r}"],
         "redis-py": ["from redis import Redis", "client = Redis.from_url(REDIS_URL)"],
@@ -37,7 +40,10 @@ def plain_settings(url: str) -> dict[str, list[str]]:
 def sentinel_settings(
     addresses: Sequence[Address], name: str, *, has_password: bool, tls_files: Mapping[str, str]
 ) -> dict[str, list[str]]:
-    """The lines for each library. A node wants the same password and certificates in both of its roles."""
+    """Return sample Sentinel settings for each client library.
+
+    A node wants the same password and certificates in both of its roles.
+    """
     sentinels = [(address.host, address.port) for address in addresses]
     login: dict[str, object] = {"password": "..."} if has_password else {}
     files: dict[str, object] = {}

@@ -22,7 +22,10 @@ def run_folder() -> Path | None:
 
 
 def exemption_from_faults() -> Callable[[Connected], None] | None:
-    """For the tool's connections. `shoal status` must not use up a fault, or show in a recording."""
+    """Inside `shoal run`, return a callback that exempts a connection from injected faults.
+
+    `shoal status` must not use up a fault, or show in a recording.
+    """
     return partial(declare_own, folder / NODES_LINK) if (folder := run_folder()) else None
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.cli.errors import CliError
-from shoal.cli.local.included import Line, Reading, lines_in, parse_line
+from shoal.cli.local.included import ConfigReader, Line, lines_in, parse_line
 from shoal.cli.local.state import SETTINGS_FILE
 
 NODE_TIMEOUT = "cluster-node-timeout"
@@ -25,7 +25,10 @@ def groups_of(words: Sequence[str]) -> list[tuple[str, list[str]]]:
 
 
 def require_names(words: Sequence[str]) -> None:
-    """A value without a name would extend the last directive that the tool itself passes."""
+    """Raise CliError unless the words begin with a --NAME.
+
+    A value without a name would extend the last directive that the tool itself passes.
+    """
     if words and not words[0].startswith("--"):
         raise CliError(f"{words[0]} is not a directive; give directives as: shoal up -- --NAME VALUE")
 
@@ -55,7 +58,10 @@ def without_secrets(directives: Sequence[str]) -> list[str]:
 
 
 def lines_of(directives: Sequence[str]) -> list[Line]:
-    """One for each of `groups_of`. A name and its arguments may also be given as one word."""
+    """Parse command-line directives into names and arguments.
+
+    A name and its arguments may also be given as one word.
+    """
     return [
         (name, [*parse_line(words[0].removeprefix("--"))[1], *words[1:]])
         for name, words in groups_of(directives)
@@ -68,16 +74,16 @@ def values_of(directives: Sequence[str]) -> dict[str, str]:
 
 
 def given_values(home: Path, directives: Sequence[str], include_folder: str) -> dict[str, str]:
-    """Like `values_of`, together with the files that the directives include."""
-    return _last_arguments(Reading(Path(include_folder or home)).read(lines_of(directives)))
+    """Map each name to its last argument, in the directives and the files that they include."""
+    return _last_arguments(ConfigReader(Path(include_folder or home)).read(lines_of(directives)))
 
 
 def effective_values(home: Path, directives: Sequence[str], include_folder: str = "") -> dict[str, str]:
-    """Like `given_values`, together with the node's configuration file."""
-    values = _last_arguments(Reading(home).read(lines_in(home / SETTINGS_FILE)))
+    """Return the values that a node starts with: its configuration file, overridden by the directives."""
+    values = _last_arguments(ConfigReader(home).read(lines_in(home / SETTINGS_FILE)))
     values.pop("dir", None)  # the tool's own argument overrides it
     return values | given_values(home, directives, include_folder)
 
 
-def _last_arguments(reading: Reading) -> dict[str, str]:
+def _last_arguments(reading: ConfigReader) -> dict[str, str]:
     return {name: arguments[-1] for name, arguments in reading.values.items()}

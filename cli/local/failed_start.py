@@ -50,6 +50,7 @@ def forget_failed_start(directory: Path) -> None:
 
 
 def _is_blank(directory: Path, cluster: LocalCluster) -> bool:
+    """Whether the cluster never formed, is stopped, and has only configuration files and logs."""
     files = (path for port in cluster.ports for path in node_directory(directory, port).glob("*"))
     is_unused = cluster.owns_folders and not cluster.formed and not cluster.alive
     return is_unused and all(path.name in _KEPT for path in files)

@@ -53,7 +53,7 @@ def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:
 
 
 def delete_certificates(directory: Path) -> Path:
-    """Returns their folder, which is left if it holds other files."""
+    """Delete the TLS files. Return their folder, which stays if it holds other files."""
     folder = directory / certificates.FOLDER
     _delete([folder / name for name in certificates.FILES], [folder])
     return folder
@@ -80,7 +80,7 @@ def _delete(files: Iterable[Path], folders: Iterable[Path]) -> None:
 
 
 def _is_inside(path: Path, home: Path) -> bool:
-    """A directive can put a file anywhere."""
+    """Whether a path is within the node's folder. A directive can put a file anywhere."""
     return path.is_relative_to(home) and ".." not in path.relative_to(home).parts
 
 
@@ -90,6 +90,7 @@ def _aof_folders(storage: Storage) -> list[Path]:
 
 
 def _node_files(home: Path, storage: Storage) -> list[Path]:
+    """List the data files and temporary files that a node may have written."""
     nodes = escape(storage.nodes_file.name)
     aof = escape(storage.aof_name)
     endings = ("reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")

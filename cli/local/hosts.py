@@ -70,11 +70,11 @@ def choose_host(cluster: LocalCluster, asked: str | None, exposure: Exposure) ->
     host = ""
     if exposure.is_open and not cluster.standalone:
         given = exposure.announced
-        host = _first_reachable(listens, [given]) if given else _own(listens, cluster.host)
+        host = _first_reachable(listens, [given]) if given else _external_address(listens, cluster.host)
     return replace(cluster, host=host or ("::1" if ":" in listens else LOCAL_HOST), bind=listens)
 
 
-def _own(wildcard: str, preferred: str = "") -> str:
+def _external_address(wildcard: str, preferred: str = "") -> str:
     """An address at which other machines can reach this one, or an empty string."""
 
     def candidates() -> Iterator[str]:
@@ -90,6 +90,7 @@ def _own(wildcard: str, preferred: str = "") -> str:
 
 
 def _first_reachable(wildcard: str, candidates: Iterable[str]) -> str:
+    """Return the first candidate that is an address of this machine, but not loopback or a wildcard."""
     for host in filter(is_ip, candidates):
         if not (ip_address(host).is_loopback or is_wildcard(host)):
             with suppress(OSError), socket.socket(family_of(wildcard)) as probe:
@@ -99,7 +100,10 @@ def _first_reachable(wildcard: str, candidates: Iterable[str]) -> str:
 
 
 def announcement(cluster: LocalCluster, values: Mapping[str, str]) -> dict[str, str]:
-    """Without it, nodes take the source address of a peer's connection for the one that it listens on."""
+    """Return `cluster-announce-ip` for nodes on a non-loopback address, unless the user has set it.
+
+    Without it, nodes take the source address of a peer's connection for the one that it listens on.
+    """
     is_plain = is_ip(cluster.host) and "%" not in cluster.host and not is_wildcard(cluster.host)
     if cluster.standalone or not is_plain or cluster.host in _LOOPBACK or values.get(ANNOUNCE):
         return {}
@@ -126,7 +130,10 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
 
 
 def replace_file(path: Path, data: bytes) -> None:
-    """A crash must leave the old or the new nodes.conf, because it holds the node's votes."""
+    """Replace a file atomically.
+
+    A crash must leave the old or the new nodes.conf, because it holds the node's votes.
+    """
     temporary = path.with_name(f"{path.name}.tmp-{os.getpid()}")
     with temporary.open("wb") as file:
         file.write(data)
@@ -160,7 +167,7 @@ def explain_wildcard(cluster: LocalCluster, exposure: Exposure, printer: Printer
             f"To let them in, {_how_to_open(replace(cluster, formed=True))}."
         )
     elif cluster.standalone:
-        if host := _own(cluster.listens_on):
+        if host := _external_address(cluster.listens_on):
             printer.line(f"Other machines reach the server at {Address(host, cluster.ports[0])}.")
     elif announced or (cluster.bind and cluster.host not in _LOOPBACK):
         printer.line(f"The nodes announce {announced or cluster.host}. -- --{ANNOUNCE} ADDRESS changes that.")

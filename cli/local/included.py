@@ -18,22 +18,31 @@ from shoal.support.text_files import read_text
 Line = tuple[str, list[str]]
 """The name of a directive in lower case, and its arguments."""
 
-PLACE = ("port", "dir", "logfile", "pidfile", "daemonize", "cluster-enabled", "cluster-config-file")
+LOCATION_DIRECTIVES = (
+    "port",
+    "dir",
+    "logfile",
+    "pidfile",
+    "daemonize",
+    "cluster-enabled",
+    "cluster-config-file",
+)
 """These say where one server runs. A file that all nodes include cannot decide them."""
 
 
 @dataclass(slots=True)
-class Reading:
+class ConfigReader:
     """The last arguments of each directive. What cannot be read is left out; the node reports it."""
 
     folder: Path
     """Where a relative name starts. Each `dir` changes it."""
     values: dict[str, list[str]] = field(default_factory=dict)
-    """Without the `PLACE` of included files."""
+    """Without the `LOCATION_DIRECTIVES` of included files."""
     included: dict[str, list[str]] = field(default_factory=dict)
     """Only what the included files set."""
 
-    def read(self, lines: Iterable[Line], open_files: tuple[Path, ...] = ()) -> Reading:
+    def read(self, lines: Iterable[Line], open_files: tuple[Path, ...] = ()) -> ConfigReader:
+        """Apply the lines in order, following includes. `open_files` is the current chain of includes."""
         for name, arguments in lines:
             if not arguments or "\0" in arguments[-1]:
                 continue
@@ -43,7 +52,7 @@ class Reading:
                 self.folder /= arguments[-1]
             if open_files:
                 self.included[name] = arguments
-            if not (open_files and name in PLACE):
+            if not (open_files and name in LOCATION_DIRECTIVES):
                 self.values[name] = arguments
         return self
 
@@ -61,7 +70,7 @@ def lines_in(path: Path) -> list[Line]:
 
 
 def parse_line(text: str) -> Line:
-    """An empty or invalid line has no arguments."""
+    """Split a configuration line into its name and arguments. An empty or invalid line has no arguments."""
     with suppress(UnbalancedQuotes):
         if words := split_words(text.encode("utf-8", "surrogateescape")):
             name, *arguments = (word.decode("utf-8", "surrogateescape") for word in words)

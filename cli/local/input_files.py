@@ -11,7 +11,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local import plug_ins
 from shoal.cli.local.directives import groups_of, lines_of
 from shoal.cli.local.hosts import is_wildcard
-from shoal.cli.local.included import PLACE, Reading
+from shoal.cli.local.included import LOCATION_DIRECTIVES, ConfigReader
 from shoal.cli.local.state import LocalCluster
 
 _READ_BY_NODES = (
@@ -32,6 +32,7 @@ def with_absolute_files(directives: Sequence[str], home: Path) -> list[str]:
 
 
 def _locate(directive: str, name: str, home: Path) -> str:
+    """Return the absolute path if the directive names an input file, or else `name` unchanged."""
     if directive == plug_ins.DIRECTIVE:
         return str(Path(name).absolute()) if plug_ins.is_file(name) else name
     if directive not in ("include", *_READ_BY_NODES) or name.startswith(os.sep):
@@ -46,7 +47,10 @@ def _locate(directive: str, name: str, home: Path) -> str:
 
 
 def choose_include_folder(cluster: LocalCluster, directives: Sequence[str]) -> str:
-    """The `include_folder` for a start of `cluster` with these directives."""
+    """Return the folder against which relative paths in included files resolve.
+
+    A cluster keeps its folder while its includes stay the same. New ones use the current directory.
+    """
     before = _includes(cluster.directives if cluster.formed else ())
     now = _includes(directives)
     if before and (before == now or not cluster.include_folder):
@@ -58,29 +62,29 @@ def _includes(directives: Sequence[str]) -> list[list[str]]:
     return [arguments for name, arguments in lines_of(directives) if name == "include"]
 
 
-def keeping_place(directives: Sequence[str], folder: str, place: Mapping[str, str]) -> list[str]:
-    """Surround the directives, so that the files that they include cannot move the node from its `place`.
+def with_pinned_location(directives: Sequence[str], folder: str, place: Mapping[str, str]) -> list[str]:
+    """Add overrides, so that included files cannot change the node's ports and paths in `place`.
 
     A relative name in such a file starts from `folder`, as it would for a server that was started there.
     """
     if not folder:
         return [*directives]
-    reading = Reading(Path(folder)).read(lines_of(directives))
+    reader = ConfigReader(Path(folder)).read(lines_of(directives))
     last = {name: [value] for name, value in ({"pidfile": "", "cluster-enabled": "no"} | {**place}).items()}
-    if any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reading)):
+    if any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reader)):
         del last["bind"]
     last |= {name: arguments for name, arguments in lines_of(directives) if name in last}
     for name in _READ_BY_NODES:
-        file = reading.included.get(name, [""])
-        if name not in place and file[0] and file == reading.values[name]:
-            last[name] = [str(reading.folder / file[0])]
+        file = reader.included.get(name, [""])
+        if name not in place and file[0] and file == reader.values[name]:
+            last[name] = [str(reader.folder / file[0])]
     last["dir"] = [str(Path(place["dir"], *last["dir"]))]
     words = ["--dir", folder, *directives] if Path(folder).is_dir() else [*directives]
     return words + [word for name, arguments in last.items() for word in (f"--{name}", *arguments)]
 
 
-def _bound(reading: Reading) -> list[str]:
-    return [host.removeprefix("-") for host in " ".join(reading.included.get("bind", ())).split()]
+def _bound(reader: ConfigReader) -> list[str]:
+    return [host.removeprefix("-") for host in " ".join(reader.included.get("bind", ())).split()]
 
 
 def _is_any(bound: str, host: str) -> bool:
@@ -89,6 +93,6 @@ def _is_any(bound: str, host: str) -> bool:
 
 
 def overridden(directives: Sequence[str], folder: str) -> list[str]:
-    """The directives of included files that `keeping_place` makes ineffective."""
-    included = Reading(Path(folder)).read(lines_of(directives)).included if folder else {}
-    return [name for name in PLACE if name in included]
+    """The directives of included files that `with_pinned_location` makes ineffective."""
+    included = ConfigReader(Path(folder)).read(lines_of(directives)).included if folder else {}
+    return [name for name in LOCATION_DIRECTIVES if name in included]

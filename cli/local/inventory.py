@@ -128,7 +128,10 @@ def _ports_of(cluster: LocalCluster, processes: set[ProcessIdentity]) -> list[in
 
 
 def _default_folders() -> list[Path]:
-    """Earlier releases kept no index, so these folders count without an entry."""
+    """List the default folders that hold a cluster.json.
+
+    Earlier releases kept no index, so these folders count without an entry.
+    """
     try:
         return [record.parent for record in sorted(default_root().glob(f"*/{STATE_FILE}"))]
     except (CliError, OSError):  # the user has no home directory, as in many containers

@@ -62,7 +62,10 @@ class LogFile:
         return []
 
     def _with_times(self, texts: list[str], modified: float) -> list[LogLine]:
-        """A line without a time, as in a traceback, stays with its neighbors."""
+        """Attach a timestamp to each line.
+
+        A line without a time, as in a traceback, stays with its neighbors.
+        """
         times = [_time_of(text) for text in texts]
         current = next(filter(None, times), modified)
         lines = []

@@ -29,6 +29,7 @@ class Membership:
 
 
 def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
+    """Derive the cluster's members from the nodes.conf files of the local nodes."""
     views = {port: _read_view(node_directory(directory, port), cluster.directives) for port in cluster.ports}
     views = {port: view for port, view in views.items() if view and cluster.formed}
     own = {port: next(line for line in view if line.is_myself) for port, view in views.items()}
@@ -81,7 +82,10 @@ def claimants_of(slot: int, directory: Path, cluster: LocalCluster) -> list[int]
 
 
 def _read_view(home: Path, directives: Sequence[str]) -> list[NodeEntry]:
-    """Empty if the file is missing or damaged. The node is then started, and says what is wrong."""
+    """Parse a node's nodes.conf.
+
+    A missing or damaged file gives an empty list. The node is then started, and reports what is wrong.
+    """
     values = effective_values(home, directives)
     try:
         text = read_text(home / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE))
@@ -92,6 +96,9 @@ def _read_view(home: Path, directives: Sequence[str]) -> list[NodeEntry]:
 
 
 def _with_client_port(line: str) -> str:
-    """A node that has only TLS saves its address with port 0, and the real port in a field after it."""
+    """Put the TLS port into the address of a nodes.conf line.
+
+    A node that has only TLS saves its address with port 0, and the real port in a field after it.
+    """
     tls_port = line.partition(",tls-port=")[2].partition(" ")[0].partition(",")[0]
     return line.replace(":0@", f":{tls_port}@", 1) if tls_port else line

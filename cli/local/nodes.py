@@ -16,7 +16,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
 from shoal.cli.local.hosts import announcement
-from shoal.cli.local.input_files import keeping_place
+from shoal.cli.local.input_files import with_pinned_location
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, plain_directive, url_port
 from shoal.cli.local.settings import change_settings, write_settings
 from shoal.cli.local.shared_port import remove_unused_socket, sharing_variables
@@ -115,7 +115,7 @@ class LocalNodes:
             place |= node_directives(self._directory, port)
         place |= announcement(self._cluster, values)
         directives = [word for name, value in place.items() for word in (f"--{name}", value)]
-        directives += keeping_place(self._command.directives, self._command.include_folder, place)
+        directives += with_pinned_location(self._command.directives, self._command.include_folder, place)
         directives += start_directives(self.switches.get(port))
         directives += ["--daemonize", "no"]  # otherwise the tool would lose the process
         for directive in EXTRA_PORTS:

@@ -10,7 +10,7 @@ DIRECTIVE = "load-commands"
 
 
 def is_file(name: str) -> bool:
-    """Otherwise it names a module."""
+    """Whether a plug-in's name is a file path rather than a module name."""
     return os.sep in name or (name.endswith(".py") and Path(name).is_file())
 
 

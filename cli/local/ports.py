@@ -49,7 +49,7 @@ def url_port(cluster: LocalCluster, directives: Sequence[str]) -> int | None:
 
 
 def node_at(cluster: LocalCluster, port: int) -> int | None:
-    """The node that has this port, as its usual or its plain one."""
+    """Return the client port of the node that has `port` as its client port or plain port."""
     return next((own for own in cluster.ports if port in (own, plain_port(cluster, own))), None)
 
 
@@ -116,9 +116,8 @@ def require_free_ports(cluster: LocalCluster, ports: Iterable[int], directives: 
             option = f"--{directive}" if directive in values_of(directives) else "--plain-port"
             if not 0 < extra <= MAX_PORT:
                 raise CliError(f"node {port} would get {use} {extra}; choose another {option}")
-            if extra in cluster.ports or (
-                not cluster.standalone and extra - BUS_PORT_OFFSET in cluster.ports
-            ):
+            is_bus_port = not cluster.standalone and extra - BUS_PORT_OFFSET in cluster.ports
+            if extra in cluster.ports or is_bus_port:
                 raise CliError(
                     f"node {port} would get {use} {extra}, which the cluster needs for itself; "
                     f"choose a --port and a {option} that are further apart"
@@ -149,6 +148,7 @@ def _port_option(cluster: LocalCluster) -> str:
 
 
 def _advice(cluster: LocalCluster, port: int) -> str:
+    """Return the advice for a client port or bus port that is in use."""
     if cluster.formed and cluster.alive and port in cluster.ports:
         return "stop what uses it, or run shoal down and start the cluster with its --dir and another --port"
     if cluster.standalone and port == DEFAULT_PORT and not cluster.formed:
@@ -172,6 +172,7 @@ def _holder_of(port: int) -> LocalServer | None:
 
 
 def _require_free(host: str, port: int, use: str, advice: str, option: str = "--port") -> None:
+    """Raise CliError if a port cannot be used. Name the local server that holds it, if there is one."""
     try:
         conflict = find_conflict(host, port)
     except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded

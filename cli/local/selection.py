@@ -3,7 +3,7 @@
 1. `--dir` or the port of a node names a server. A plain port does too, and so the printed URL.
 2. Otherwise SHOAL_TARGET names it, if that is set. No other server stands in for a stopped or missing one.
 3. Otherwise it is the one that runs in a default folder. If none runs there, it is the stopped one.
-4. If that leaves several, the usual one is a guess: the cluster of a bare `shoal up`, or the server of
+4. If that leaves several, the default one is a guess: the cluster of a bare `shoal up`, or the server of
    `shoal up --standalone`. Commands that may change keys refuse a guess.
 
 A server with its own `--dir` is never meant unless it is named, because it may be another project's.
@@ -41,10 +41,14 @@ class Selection:
         return [server for server in self.inventory.servers if server is not self.server]
 
 
-def select(directory: Path | None = None, port: int | None = None, *, usual_first: bool = False) -> Selection:
-    """Apply the rule. Raises CliError if the record in `directory` cannot be read.
+def select(
+    directory: Path | None = None, port: int | None = None, *, prefer_client_port: bool = False
+) -> Selection:
+    """Find the local server that a command means, by the rules at the top of this file.
 
-    With `usual_first`, even a stopped server with this usual port goes before one with this plain port.
+    Raises CliError if the record in `directory` cannot be read.
+
+    With `prefer_client_port`, a match on a client port beats one on a plain port, even if it is stopped.
     """
     if folder := run_folder():
         return _select_in_run(folder, directory, port)
@@ -52,35 +56,39 @@ def select(directory: Path | None = None, port: int | None = None, *, usual_firs
     if directory is not None:
         candidates = _in_folder(inventory.servers, directory, port)
     elif port is not None:
-        usual = [server for server in inventory.servers if usual_first and port in server.cluster.ports]
+        owners = [
+            server for server in inventory.servers if prefer_client_port and port in server.cluster.ports
+        ]
         targets = _with_port(_named_by_target(inventory.servers), port)
-        candidates = targets or _with_port(usual or inventory.servers, port)
+        candidates = targets or _with_port(owners or inventory.servers, port)
     elif target_folder() or target_seeds():
         candidates = _named_by_target(inventory.servers)
     else:
         candidates = _prefer(list(filter(_has_default_folder, inventory.servers)), _is_running)
     if len(candidates) == 1:
         return Selection(candidates[0], candidates, inventory)
-    guess = _usual(candidates) if directory is None and port is None else None
+    guess = _guess_default(candidates) if directory is None and port is None else None
     return Selection(guess, candidates, inventory)
 
 
-def to_manage(directory: Path | None, port: int | None) -> tuple[LocalServer, bool]:
-    """For commands that show, stop or scale a server. They accept a guess. Also says if there are others."""
+def select_to_manage(directory: Path | None, port: int | None) -> tuple[LocalServer, bool]:
+    """Select the server to show, stop or scale, accepting a guess. Also return whether others exist."""
     selection = select(directory, port)
     if selection.server is None:
         raise _not_found(selection, directory, port)
     return selection.server, bool(selection.others)
 
 
-def to_delete(directory: Path | None, port: int | None) -> LocalServer:
-    """For `shoal down --delete`. The rule and `shoal up` with the same options must mean the same folder.
+def select_to_delete(directory: Path | None, port: int | None) -> LocalServer:
+    """Select the server for `shoal down --delete`, or raise CliError if there is any doubt.
+
+    It must be in the folder that `shoal up` would use with the same options.
 
     So a script whose `shoal up` failed on a taken port does not delete the server that has the port. A bare
     `shoal up` and `shoal down --delete` work beside other servers, unless one of these was started later.
     A server whose folder is gone can also be named by its first port, unless that port has a default folder.
     """
-    selection = select(directory, port, usual_first=True)
+    selection = select(directory, port, prefer_client_port=True)
     if not (server := selection.server):
         raise _not_found(selection, directory, port, "down --delete")
     named = directory or target_folder()
@@ -99,8 +107,8 @@ def to_delete(directory: Path | None, port: int | None) -> LocalServer:
     return server
 
 
-def to_connect() -> LocalServer | None:
-    """For commands that send to a server, and got no address.
+def select_to_connect() -> LocalServer | None:
+    """Select the server for a client command that was given no address.
 
     Raises CliError for a guess, and for a stopped server, whose port another program may have taken.
     Returns None if `shoal cli` may go to redis-cli's default address, because that can surprise nobody.
@@ -131,14 +139,14 @@ def to_connect() -> LocalServer | None:
 
 
 def folder_of(server: LocalServer) -> Path:
-    """For commands that need the server's files. Raises CliError if they are gone."""
+    """Return a server's folder, or raise CliError if it is gone."""
     if server.is_lost:
         raise server.explain_loss()
     return server.directory
 
 
 def folder_of_node(port: int, directory: Path | None = None) -> Path:
-    """For commands that act on one node."""
+    """Return the folder of the local server that has a node on this port. Raises CliError."""
     selection = select(directory, port)
     if directory is None and not selection.candidates and not selection.inventory.unreadable:
         raise CliError(f"no local cluster has a node on port {port}; see shoal ls, or add --dir")
@@ -163,11 +171,17 @@ def _named_by_target(servers: Sequence[LocalServer]) -> list[LocalServer]:
 
 
 def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
-    """Among servers with their own `--dir`: one answers there, or none runs and none was ever there."""
-    return any(
+    """Whether `shoal cli` may fall back to port 6379, given the servers that have their own `--dir`.
+
+    It may if one of them listens there, or if none is running and none ever had that port.
+    """
+    is_listening = any(
         server.cluster.process_of(DEFAULT_PORT).is_alive() and server.cluster.listens_on in _AT_LOCAL_HOST
         for server in own
-    ) or not any(server.is_running or DEFAULT_PORT in server.cluster.ports for server in own)
+    )
+    return is_listening or not any(
+        server.is_running or DEFAULT_PORT in server.cluster.ports for server in own
+    )
 
 
 def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None) -> list[LocalServer]:
@@ -185,6 +199,7 @@ def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None
 
 
 def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:
+    """Return the servers that have this port, narrowed down to the likeliest ones."""
     found = [server for server in servers if node_at(server.cluster, port)]
     found = _prefer(found, lambda server: is_open(server.cluster, port))
     found = _prefer(found, lambda server: port in server.cluster.ports)
@@ -196,11 +211,14 @@ def _prefer(servers: list[LocalServer], is_better: Callable[[LocalServer], bool]
     return list(filter(is_better, servers)) or servers
 
 
-def _usual(servers: Sequence[LocalServer]) -> LocalServer | None:
-    """If both usual servers run, the cluster. If both are stopped, the one that was started last."""
-    usual = [server for server in servers if _is_default_of(server, FIRST_PORT)]
-    usual += [each for each in servers if _is_default_of(each, DEFAULT_PORT) and each.cluster.standalone]
-    return next(filter(_is_running, usual), None) or max(usual, key=_last_start, default=None)
+def _guess_default(servers: Sequence[LocalServer]) -> LocalServer | None:
+    """Guess among the servers that `shoal up` and `shoal up --standalone` create without options.
+
+    If both run, choose the cluster. If both are stopped, choose the one that was started last.
+    """
+    defaults = [server for server in servers if _is_default_of(server, FIRST_PORT)]
+    defaults += [each for each in servers if _is_default_of(each, DEFAULT_PORT) and each.cluster.standalone]
+    return next(filter(_is_running, defaults), None) or max(defaults, key=_last_start, default=None)
 
 
 def _is_running(server: LocalServer) -> bool:
@@ -231,6 +249,7 @@ def _choices(servers: Sequence[LocalServer], command: str = "") -> list[str]:
 
 
 def _not_found(selection: Selection, directory: Path | None, port: int | None, command: str = "") -> CliError:
+    """Build the error for a selection that found no server, or several."""
     if run_folder():
         return CliError(f"that is not the server of this run; {HOW_TO_LEAVE}")
     if selection.candidates:

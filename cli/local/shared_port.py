@@ -31,7 +31,10 @@ def is_sharing(cluster: LocalCluster) -> bool:
 
 
 def remove_unused_socket(directory: Path) -> None:
-    """Many programs cannot copy or archive a folder that holds a socket."""
+    """Delete the shared port's Unix socket once no node runs.
+
+    Many programs cannot copy or archive a folder that holds a socket.
+    """
     with suppress(CliError, OSError):
         if (path := directory / SOCKET_FILE).is_socket():
             with locked(directory):

@@ -33,7 +33,7 @@ async def when_ready(
     cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
 ) -> AsyncIterator[Links]:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
-    is_whole = await _check_outsiders(members, credentials, printer)
+    has_all_slots = await _check_outsiders(members, credentials, printer)
     addresses = [Address(cluster.host, port) for port in members.ports]
     links: dict[Address, Client] = {}
     progress = Progress(printer)
@@ -51,10 +51,10 @@ async def when_ready(
         await wait_until_loaded(links)
         if not (cluster.standalone or cluster.formed):
             await _form(links, cluster, progress)
-        if is_whole and not cluster.standalone:
+        if has_all_slots and not cluster.standalone:
             await wait_until_ready(links, progress)
 
-    async def give_up() -> None:
+    async def fail_when_stalled() -> None:
         await _until_stalled(addresses, credentials, printer, progress)
         raise CliError(
             f"the {cluster.kind} made no progress for {START_TIMEOUT:g} seconds; see shoal logs",
@@ -62,7 +62,7 @@ async def when_ready(
         )
 
     async with AsyncExitStack() as cleanup:
-        await first_of(prepare, give_up)
+        await first_of(prepare, fail_when_stalled)
         yield links
 
 
@@ -97,7 +97,7 @@ async def _until_stalled(
 
 async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
     """Name the absent members that this tool cannot start. Returns False if one of them owns slots."""
-    is_whole = True
+    has_all_slots = True
     for address, line in members.outsiders.items():
         with suppress(CliError):
             async with connected(address, credentials) as link:
@@ -106,10 +106,10 @@ async def _check_outsiders(members: Membership, credentials: Credentials, printe
         absent = f"Node {address} does not answer, and shoal up did not make it"
         if line.ranges:
             printer.error(f"{absent}. It owns slots, so the cluster is not ready until you start it.")
-            is_whole = False
+            has_all_slots = False
         else:
             printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {line.id}")
-    return is_whole
+    return has_all_slots
 
 
 async def _connect(

@@ -65,7 +65,7 @@ class LocalCluster:
     plain_port: int = 0
     """The plain port of the first node, or 0 without --plain."""
     own_plain_ports: tuple[int, ...] = ()
-    """Only under `shoal run`, where they do not count on, and `plain_port` is only that of the URL."""
+    """Only under `shoal run`, where they are not consecutive, and `plain_port` is only that of the URL."""
     has_url_of_database_0: bool = False
     """Only a single shard under `shoal run` does, so that the URL leads to the keys of Sentinel clients."""
 
@@ -210,7 +210,10 @@ def was_renamed(directory: Path) -> bool:
 
 
 def _index_folder() -> Path:
-    """It is beside the default folders, so that it survives when they are all deleted."""
+    """Return the folder of the server index.
+
+    It is beside the default folders, so that it survives when they are all deleted.
+    """
     return default_root().with_name("shoal-index")
 
 

@@ -51,16 +51,22 @@ class Storage:
 
     @property
     def off_marker(self) -> Path:
-        """The node creates it when its AOF is turned off, and removes it when the AOF is complete again."""
+        """The file that marks the AOF as outdated.
+
+        The node creates it when its AOF is turned off, and removes it when the AOF is complete again.
+        """
         return self.aof_folder / f"{self.aof_name}.off"
 
     @property
     def has_aof(self) -> bool:
-        """The second form is the single file of Redis 6."""
+        """Whether there is an AOF: a manifest, or the single file of Redis 6."""
         return self.manifest.exists() or self.snapshot.with_name(self.aof_name).exists()
 
     def is_data_in_aof(self) -> bool | None:
-        """Which file has the data of a stopped node that ran with this storage. None if it has no file."""
+        """Whether a stopped node's latest data is in its AOF (True) or snapshot (False).
+
+        None without files.
+        """
         if not self.snapshot.exists():
             return self.has_aof or None
         if not self.manifest.exists():
@@ -86,5 +92,5 @@ def plan_switch(old: Storage, new: Storage) -> Storage | None:
 
 
 def start_directives(wanted: Storage | None) -> list[str]:
-    """What a node needs to load its data, given the result of `plan_switch`."""
+    """Return the `appendonly` override that makes a node load its data before `plan_switch` applies."""
     return [] if wanted is None else ["--appendonly", "no" if wanted.uses_aof else "yes"]

@@ -20,7 +20,9 @@ _FULL_BYTES = 1 << 20
 
 
 def require_aofs_in_use(directory: Path, cluster: LocalCluster, ports: Sequence[int]) -> None:
-    """A move to another file system copies the files, and deletes those that the nodes still append to.
+    """Raise CliError if a running node appends to an AOF that has been deleted.
+
+    A move to another file system copies the files, and deletes those that the nodes still append to.
 
     Such a node notices nothing. Without save rules, it would exit as if its data were safe.
     """
@@ -66,10 +68,10 @@ def explain_unsaved(directory: Path, unsaved: dict[int, ProcessIdentity]) -> Cli
     """The error for a result of `find_unsaved`."""
     pids = ", ".join(str(process.pid) for process in unsaved.values())
     port = min(unsaved)
-    cure = "give its folder the old name" if was_renamed(directory) else "remove the cause"
+    remedy = "give its folder the old name" if was_renamed(directory) else "remove the cause"
     return CliError(
         f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
-        f"{cure} and try again, or end it with shoal kill, which loses what shoal backup has not copied",
+        f"{remedy} and try again, or end it with shoal kill, which loses what shoal backup has not copied",
         log_tail(node_directory(directory, port), 4),
     )
 

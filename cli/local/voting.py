@@ -21,7 +21,7 @@ _DIRECTIVE = "cluster-replicas-vote"
 
 
 async def let_replicas_vote(directory: Path, cluster: LocalCluster, links: Sequence[Client]) -> None:
-    """Turn the directive on where the shape needs it, unless the user has chosen a value."""
+    """Enable `cluster-replicas-vote` if the primaries are too few for a quorum, unless the user set it."""
     if not cluster.primaries < SAFE_PRIMARIES <= len(links):
         return
     for link in links:

@@ -9,7 +9,7 @@
 - source_keys.py, source_deletion.py, target.py, large_values.py: the two ends of an import.
 - journal.py, fingerprints.py: what an import has copied.
 - direct_import.py: an import with MIGRATE, for users with few permissions.
-- capacity.py, room.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
+- capacity.py, memory_check.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.
 - progress.py: the progress display.

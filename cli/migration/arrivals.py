@@ -41,7 +41,7 @@ class Sent(NamedTuple):
 
 
 @dataclass(slots=True)
-class Tally:
+class ArrivalCounts:
     """What became of the keys that were sent. Those that have expired are not counted."""
 
     held: int = 0
@@ -68,7 +68,10 @@ class Tally:
 
 
 class Arrivals:
-    """The keys that were sent. Call `begin` before the first."""
+    """Tracks the keys that were sent, to verify later that the target still has them.
+
+    Call `begin` before the first.
+    """
 
     def __init__(self, target: Target, file: IO[bytes]) -> None:
         self._target = target
@@ -100,8 +103,11 @@ class Arrivals:
         must_evict = await self._target.on_primaries(_must_evict)
         return any(map(must_evict.get, self._receivers)) or any((await self._all_evictions()).values())
 
-    async def count(self) -> Tally:
-        """Count when the primaries have made room, and again if they have evicted keys meanwhile."""
+    async def count(self) -> ArrivalCounts:
+        """Check which of the sent keys the target holds, once it has finished evicting.
+
+        The count is repeated if more keys are evicted meanwhile.
+        """
         await self._target.on_primaries(_wait_for_room)
         evictions = await self._all_evictions()
         for _ in range(_COUNTS):
@@ -110,7 +116,7 @@ class Arrivals:
             evictions = await self._all_evictions()
             if evictions == earlier:
                 break
-        tally = Tally(evicted=sum(filter(None, evictions.values())))
+        tally = ArrivalCounts(evicted=sum(filter(None, evictions.values())))
         for (owner, exists), keys in found.items():
             if exists or (exists is None and not evictions.get(owner)):
                 tally.held += keys
@@ -132,6 +138,7 @@ class Arrivals:
         return evictions
 
     async def _look_up_all(self) -> Counter[tuple[str, bool | None]]:
+        """Count the sent keys by owner and by whether they exist. Those that have expired are left out."""
         found = Counter[tuple[str, bool | None]]()
         selected = None
         self._file.seek(0)
@@ -155,12 +162,15 @@ def open_arrivals(target: Target) -> Iterator[Arrivals]:
 
 
 def print_result(printer: Printer, text: str) -> None:
-    """The last line has [OK] only if nothing was left out."""
+    """Print the final line, with [OK] only if there was no error."""
     (printer.line if printer.errors else printer.ok)(text)
 
 
 async def _wait_for_room(node: Client) -> None:
-    """The last write may leave a node above its limit. It then evicts in the background, a little later."""
+    """Wait until a node has evicted enough to be within `maxmemory`, or stops making progress.
+
+    The last write may leave a node above its limit. It then evicts in the background, a little later.
+    """
     least = inf
     idle_polls = 0
     with suppress(ReplyError):  # it refuses INFO

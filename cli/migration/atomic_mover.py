@@ -34,7 +34,10 @@ class NotAtomicError(CliError):
 
 
 async def common_dialect(cluster: Cluster, route: Route) -> Dialect | None:
-    """The dialect of both shards. The replicas count too, because one may have to finish the migration."""
+    """Return the migration commands (Redis's or Valkey's) that both shards support, or None.
+
+    The replicas count too, because one may have to finish the migration.
+    """
     ids = [route.source_id, route.target_id]
     ids += [replica.id for node_id in ids for replica in cluster.view.replicas_of(node_id)]
     dialects = set(await for_each([cluster.connection(node_id) for node_id in ids], find_dialect))
@@ -103,6 +106,7 @@ class AtomicMover:
         raise UnavailableError(f"{self._where}: {node.address} no longer lists the migration")
 
     async def _watch(self, slots: int, earlier: set[str], expected_keys: int) -> Migration:
+        """Poll a migration and show its progress until it succeeds. Raise if it fails or stalls."""
         started = healthy_at = trio.current_time()
         keys = size = 0
         while True:
@@ -124,7 +128,10 @@ class AtomicMover:
                 raise CliError(f"{self._where}: {migration.message}; see shoal check")
 
     async def _explain(self, migration: Migration) -> CliError:
-        """A Valkey target gives up by closing the connection, so its reason has to be fetched."""
+        """Turn a failed migration into the error that tells the caller to fall back, retry or stop.
+
+        A Valkey target gives up by closing the connection, so its reason has to be fetched.
+        """
         message = migration.message or f"the migration was {migration.state}"
         if "Connection lost" in message:
             for each in await read_migrations(self._route.target, self._dialect):
@@ -136,7 +143,10 @@ class AtomicMover:
         return kind(f"{self._where}: {message}")
 
     async def _cancel(self, slots: int, earlier: set[str]) -> None:
-        """Redis would retry a failed migration. Valkey can only cancel all migrations of a source."""
+        """Cancel our migration, on a new connection.
+
+        Redis would retry a failed migration. Valkey can only cancel all migrations of a source.
+        """
         async with connected(self._driver.address, self._credentials) as node:
             migration = await self._find(node, slots, earlier)
             (reply,) = await node.call_many([("CLUSTER", "MIGRATION", "CANCEL", "ID", migration.name)])
@@ -145,5 +155,5 @@ class AtomicMover:
 
 
 async def _pause(started: float) -> None:
-    """Poll less often the longer it takes."""
+    """Sleep between two polls, longer as the wait goes on."""
     await trio.sleep(min(_FIRST_POLL_SECONDS + (trio.current_time() - started) / 20, _MAX_POLL_SECONDS))

@@ -26,7 +26,9 @@ class Memory(NamedTuple):
 
 
 async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
-    """The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan.
+    """Warn of each target that the moves would push above its `maxmemory`.
+
+    The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan.
 
     It asks one node at a time. A refusal would cancel concurrent calls, and break connections that we need.
     """

@@ -60,7 +60,10 @@ async def set_aside(
 
 
 def _new_name(key: bytes) -> bytes:
-    """The hash tag comes first, so braces in the key do not count. The random part keeps it unique."""
+    """Return a name in the same slot for a key's second value.
+
+    The hash tag comes first, so braces in the key do not count. The random part keeps it unique.
+    """
     return f"{PREFIX}{hash_tag(key)}:{secrets.token_hex(6)}:".encode() + key
 
 

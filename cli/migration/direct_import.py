@@ -97,6 +97,7 @@ class DirectImporter:
         return conflicts
 
     async def _send_to(self, owner: str, keys: Sequence[bytes]) -> set[bytes]:
+        """MIGRATE keys to one primary in batches, and return those that have another value there."""
         existing = await self._read_expiries(keys)
         waiting = [each.key for each in existing]
         conflicts: set[bytes] = set()

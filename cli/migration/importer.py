@@ -38,7 +38,10 @@ class Transfer(NamedTuple):
 
 
 class Importer:
-    """Call `send`, `confirm` and `list_arrivals`, and then `delete_copied` for a move."""
+    """Imports one database.
+
+    Call `send`, `confirm` and `list_arrivals`, and then `delete_copied` for a move.
+    """
 
     def __init__(
         self,

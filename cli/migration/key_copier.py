@@ -60,7 +60,10 @@ class Orphans:
 
 
 class KeyCopier:
-    """Both sides must have the database selected. Each key ends up in the journal or in `conflicts`."""
+    """Copies keys from the source to the target.
+
+    Both sides must have the database selected. Each key ends up in the journal or in `conflicts`.
+    """
 
     def __init__(
         self,
@@ -85,6 +88,7 @@ class KeyCopier:
         self.orphans = Orphans()
 
     async def copy(self, keys: Sequence[bytes], progress: ProgressDisplay | None = None) -> None:
+        """Copy these keys: small ones in batches, and large ones in chunks."""
         # SCAN may return a key twice.
         batches = await self._source.split([key for key in keys if key not in self.conflicts])
         for batch in batches.small:
@@ -239,6 +243,7 @@ class KeyCopier:
             await self._copy_batch([key])
 
     async def _copy_in_chunks(self, key: bytes, name: bytes) -> None:
+        """Copy a large key through a temporary name, unless the target has an equal or conflicting value."""
         type_name = await self._source.link.call("TYPE", key)
         if type_name == b"none":
             self._journal.remove([key])

@@ -204,6 +204,7 @@ class StuckGuard:
         self._repeats: dict[int, int] = {}
 
     def check(self, slot: int, sent: Sequence[bytes], left: Sequence[bytes]) -> None:
+        """Raise CliError if the slot's first key has survived several MIGRATEs in a row."""
         repeated = bool(left) and left[0] == sent[0]
         self._repeats[slot] = self._repeats.get(slot, 0) + 1 if repeated else 0
         if self._repeats[slot] >= _STUCK_AFTER:

@@ -39,7 +39,7 @@ class SlotGuard:
         self.other_tool_active = False
 
     def replace_only(self, marks: Container[tuple[int, str]]) -> None:
-        """Leave each earlier mark to another tool, unless its slot and target are among these."""
+        """Allow overwriting only these existing (slot, target) marks. The others belong to another tool."""
         self._marks_before = {
             (source, slot): peer
             for (source, slot), peer in self._marks_before.items()
@@ -83,7 +83,10 @@ class SlotGuard:
         return self._marks_before.get((route.source_id, slot)) not in (None, route.target_id)
 
     async def _has_nx(self, route: Route) -> bool:
-        """Trying would not tell, because Valkey ignores an unknown option."""
+        """Whether the source's CLUSTER HELP lists NX for SETSLOT.
+
+        Trying would not tell, because Valkey ignores an unknown option.
+        """
         if route.source_id not in self._nx_by_node:
             (lines,) = await route.source.call_many([("CLUSTER", "HELP")])
             self._nx_by_node[route.source_id] = isinstance(lines, list) and any(

@@ -146,7 +146,10 @@ _REPORT_EVERY_SECONDS = 2.0
 
 
 def _size(size: int) -> str:
-    """Only imports and atomic migrations from a Shoal node report their bytes."""
+    """Format a byte count as a suffix, unless it is 0.
+
+    Only imports and atomic migrations from a Shoal node report their bytes.
+    """
     return f", {size / 1e6:.1f} MB" if size else ""
 
 

@@ -83,6 +83,7 @@ class SlotMover:
         await wind_down_on_interrupt(lambda: self._execute_all(moves), self._finish_open_slots)
 
     async def _finish_open_slots(self) -> None:
+        """After Ctrl-C, open no further slot, and give the open ones some time to finish."""
         self._is_interrupted = True
         if not self._open_slots:
             return
@@ -114,6 +115,7 @@ class SlotMover:
             await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
+        """Move slots atomically where possible, and the rest key by key."""
         if self._is_interrupted:
             return
         move, key_counts = work
@@ -122,30 +124,37 @@ class SlotMover:
             try:
                 await self._move_atomically(move, counts)
             except NotAtomicError as refusal:
-                self._refuse_homes(move, str(refusal))
+                self._refuse_if_databases_remain(move, str(refusal))
                 self._progress.warn(f"Moving slots key by key instead of atomically. {refusal}")
-        elif homes := self._closed_homes(move):
+        elif homes := self._pending_home_slots(move):
             try:
                 await self._move_atomically(move, {slot: counts[slot] for slot in homes.values()})
             except NotAtomicError as refusal:
-                self._refuse_homes(move, str(refusal))
-        self._refuse_homes(move, "the nodes of both shards must have the same kind of atomic migration")
-        if slots := self._left_of(move):
+                self._refuse_if_databases_remain(move, str(refusal))
+        self._refuse_if_databases_remain(
+            move, "the nodes of both shards must have the same kind of atomic migration"
+        )
+        if slots := self._remaining_slots(move):
             await self._move_key_by_key(move, slots, counts)
 
-    def _left_of(self, move: Move) -> list[int]:
+    def _remaining_slots(self, move: Move) -> list[int]:
         left = self.remaining[move.target] - self.guard.taken
         return [slot for slot in move.slots if slot in left]
 
-    def _closed_homes(self, move: Move) -> dict[int, int]:
-        """The whole databases that have yet to move. A slot that someone else has opened must be finished."""
+    def _pending_home_slots(self, move: Move) -> dict[int, int]:
+        """Return the home slots of whole databases that have yet to move and are not open.
+
+        A slot that someone else has opened must be finished.
+        """
         view = self._cluster.view
         if not view.find(move.source).has_whole_databases:
             return {}
-        return homes_among(view, set(self._left_of(move)) - {each.slot for each in find_open_slots(view)})
+        return homes_among(
+            view, set(self._remaining_slots(move)) - {each.slot for each in find_open_slots(view)}
+        )
 
-    def _refuse_homes(self, move: Move, reason: str) -> None:
-        if homes := self._closed_homes(move):
+    def _refuse_if_databases_remain(self, move: Move, reason: str) -> None:
+        if homes := self._pending_home_slots(move):
             slots = ", ".join(map(str, sorted(homes.values())))
             raise CliError(
                 f"{name_databases(homes)} can move only atomically, which failed: {reason}",
@@ -177,7 +186,10 @@ class SlotMover:
                 await mover.wait_until_idle(slots)
 
     async def _move_key_by_key(self, move: Move, slots: Sequence[int], counts: Mapping[int, int]) -> None:
-        """Use two connections, so that the source works while we process a reply."""
+        """Move groups of slots with MIGRATE.
+
+        Two connections share the groups, so that the source works while we process a reply.
+        """
         groups = group_slots(slots, [counts[slot] for slot in slots])
 
         async def lane(_: int) -> None:
@@ -194,6 +206,7 @@ class SlotMover:
         await for_each(range(_LANES), lane)
 
     async def _move_group(self, route: Route, slots: Sequence[int]) -> None:
+        """Open a group of slots, move their keys and assign them, skipping any that another tool takes."""
         ours = await self.guard.filter_ours(route, slots, opened=False)
         await self._mark_target(route, ours)
         opened = await self._mark_source(route, ours)
@@ -298,7 +311,7 @@ class SlotMover:
 
 
 async def _may_be_durable(node: Client) -> bool:
-    """Also true if the user may not run INFO."""
+    """Whether the node is in durable mode, or refuses the INFO that would tell."""
     (reply,) = await node.call_many([("INFO", "replication")])
     return not isinstance(reply, bytes) or needed_replicas(parse_info(text_of(reply))) > 0
 

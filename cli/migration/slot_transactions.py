@@ -52,6 +52,9 @@ async def _call_in_short_pipelines(link: Client, commands: Sequence[Command]) ->
 
 
 async def _detect_valkey(link: Client) -> bool:
-    """Ask in two ways: an ACL may forbid INFO, and `extended-redis-compatibility` changes HELLO."""
+    """Whether the server is Valkey.
+
+    This asks in two ways: an ACL may forbid INFO, and `extended-redis-compatibility` changes HELLO.
+    """
     hello, server = await link.call_many([("HELLO",), ("INFO", "server")])
     return "valkey_version" in parse_info_reply(server) or (isinstance(hello, list) and b"valkey" in hello)

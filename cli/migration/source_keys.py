@@ -144,7 +144,10 @@ class Source:
         self._clock_offset = now - trio.current_time()
 
     async def _estimate_sizes(self, keys: Sequence[bytes]) -> list[int]:
-        """Ask MEMORY USAGE. Old and hosted servers refuse it, and their values are judged by length."""
+        """Return each key's size from MEMORY USAGE.
+
+        Old and hosted servers refuse it, and their values are judged by length.
+        """
         sizes = await self.link.call_many([(b"MEMORY", b"USAGE", key) for key in keys], timeout=self.timeout)
         if not isinstance(sizes[0], ReplyError):
             return [size if isinstance(size, int) else 0 for size in sizes]

@@ -200,7 +200,10 @@ async def _read_term(node: Client) -> str:
 
 
 async def _wait_for_replicas(node: Client, timeout: float) -> None:
-    """Compare the offsets in INFO. WAIT would not cover the writes of an earlier connection."""
+    """Wait until the online replicas have reached the primary's current offset in INFO.
+
+    WAIT would not cover the writes of an earlier connection.
+    """
     info = await read_info(node, "replication")
     written = info.get("master_repl_offset", "")
     backoff = _Backoff(timeout)

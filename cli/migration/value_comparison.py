@@ -81,7 +81,10 @@ async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict
 
 
 def _is_missing(kind: Reply) -> bool:
-    """The source redirects for the keys of the batch that did move."""
+    """Whether a reply to TYPE means that the node lacks the key.
+
+    The source redirects for the keys of the batch that did move.
+    """
     return kind == b"none" or (isinstance(kind, ReplyError) and kind.code == "ASK")
 
 

@@ -86,7 +86,7 @@ def parse_seeds(text: str) -> Seeds:
 
 
 def join_seeds(found: Sequence[Seeds]) -> Seeds:
-    """Raises ValueError if they name different databases."""
+    """Merge parsed addresses and URLs. Raises ValueError if they name different databases."""
     login = next((each for each in found if each.password is not None), found[0])
     return Seeds(
         tuple(address for each in found for address in each.addresses),
@@ -130,7 +130,7 @@ def _is_port(text: str) -> bool:
 
 
 def is_host(text: str) -> bool:
-    """An IPv6 address, or anything that can be an IPv4 address or a name."""
+    """Whether the text is an IPv6 address, or could be an IPv4 address or a host name."""
     if ":" not in text:
         return _NAME.fullmatch(text) is not None
     try:

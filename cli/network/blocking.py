@@ -43,7 +43,7 @@ class Frame:
 
     @property
     def integer(self) -> int:
-        """Raises ReplyError unless the reply is a number of things."""
+        """The reply as a non-negative integer. Raises ReplyError for anything else."""
         if not (self.data.isdigit() and len(self.data) <= _MAX_DIGITS):
             raise ReplyError(f"the server sent {self.data[:32]!r} instead of a number")
         return int(self.data)

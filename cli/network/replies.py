@@ -3,6 +3,8 @@
 A reply may claim anything: a string of 2^62 bytes, two billion elements, or endless nesting. Every length is
 checked against `Limits`, and memory grows only with the bytes that actually arrive.
 
+hiredis has no such limits. The reader in blocking.py waits on its socket, so it cannot run under trio.
+
 Source: the RESP protocol specification, version 2 (the tool never sends HELLO, so no other type is legal).
 """
 

@@ -28,7 +28,7 @@ class TlsOptions:
 
     @cached_property
     def context(self) -> ssl.SSLContext:
-        """Raises CliError for a bad option."""
+        """The SSL context for these options. Raises CliError for a bad option."""
         import ssl
 
         from shoal.support.openssl import error_text, set_ciphersuites

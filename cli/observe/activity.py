@@ -71,7 +71,10 @@ def _parse_histograms(reply: Reply) -> Counter[tuple[str, int]]:
 
 
 def difference(before: Counts, after: Counts, own: Counts) -> Counts | None:
-    """Leaves out replication, and the `own` commands and errors of the tool. None after CONFIG RESETSTAT."""
+    """Return how a node's counters have grown, or None after CONFIG RESETSTAT.
+
+    Replication and the tool's `own` commands and errors are left out.
+    """
     if before.calls - after.calls:
         return None
     own_calls: Counter[str] = Counter()

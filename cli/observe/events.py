@@ -27,7 +27,7 @@ class NodeEvent:
 
 
 def parse_events(reply: Reply, now: float) -> Iterator[NodeEvent]:
-    """Kinds that this version does not know are skipped."""
+    """Parse a reply to CLUSTER EVENTS. Kinds that this version does not know are skipped."""
     for position, fields in enumerate(map(as_map, as_list(reply)[-CAPACITY:])):
         kind, node, text = (as_text(fields.get(name)) for name in (b"kind", b"node", b"text"))
         first, last = (now - as_number(fields.get(name)) / 1000 for name in (b"age-ms", b"idle-ms"))

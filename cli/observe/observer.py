@@ -69,15 +69,15 @@ class Observer:
         await self._update(inf)
         self._round_started = trio.current_time()
 
-    async def next_round(self, patience: float = INTERVAL_SECONDS) -> None:
-        """Take the next survey when it is due. A node slower than `patience` keeps its last result."""
+    async def next_round(self, timeout: float = INTERVAL_SECONDS) -> None:
+        """Take the next survey when it is due. A node slower than `timeout` keeps its last result."""
         await trio.sleep_until(self._round_started + INTERVAL_SECONDS)
         self._round_started = trio.current_time()
-        await _read(self._probes.values(), patience)
+        await _read(self._probes.values(), timeout)
         self._combine()
-        await self._update(patience)
+        await self._update(timeout)
 
-    async def _update(self, patience: float) -> None:
+    async def _update(self, timeout: float) -> None:
         """Read the addresses that are new, and collect the events."""
         for _ in range(_HOPS):
             members = self.survey.members.values()
@@ -88,7 +88,7 @@ class Observer:
             ]
             if not (added := self._probe_only([*working, *announced[:MAX_NODES]])):
                 break
-            await _read(added, patience)
+            await _read(added, timeout)
             self._combine()
         self._collect_events()
 
@@ -107,7 +107,10 @@ class Observer:
             self._recorded[member.id] = reading
 
     def _add_start(self, member: Member, reading: Reading) -> None:
-        """No node records its own start. In a cluster, only a restart is news."""
+        """Add a start event, derived from the node's uptime.
+
+        No node records its own start. In a cluster, only a restart is news.
+        """
         last = self._recorded.get(member.id)
         is_new = last.fields.get("run_id") != reading.fields.get("run_id") if last else not reading.is_cluster
         if is_new and (uptime := reading.uptime) is not None and 0 <= uptime < reading.time:
@@ -115,7 +118,7 @@ class Observer:
             self.timeline.add(member.id, NodeEvent(note, reading.time - uptime, reading.time))
 
     def _probe_only(self, addresses: list[Address]) -> list[Probe]:
-        """Return the probes that are new."""
+        """Start and stop probes so that exactly these addresses are polled, and return the new ones."""
         for address in self._probes.keys() - addresses:
             self._probes.pop(address).scope.cancel()
         added = {
@@ -131,7 +134,7 @@ class Observer:
         return list(added.values())
 
     def _combine(self) -> None:
-        """Follow the member that knows most others, in case the seed has left the cluster.
+        """Rebuild the survey from the member that knows most others, since the seed may have left.
 
         If no member answers but the seed's address does, the cluster was replaced with a new one.
         """
@@ -155,10 +158,10 @@ class Observer:
         return Survey(root, members, max(ages, default=0))
 
 
-async def _read(probes: Iterable[Probe], patience: float) -> None:
+async def _read(probes: Iterable[Probe], timeout: float) -> None:
     """Start a reading on each probe, and wait for those that do not hang."""
     started = [(probe.hangs, probe.request()) for probe in probes]
-    with trio.move_on_after(patience):
+    with trio.move_on_after(timeout):
         for hangs, done in started:
             if not hangs:
                 await done.wait()

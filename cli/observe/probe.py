@@ -16,7 +16,7 @@ _LATE_ROUNDS = 3
 
 
 class Probe:
-    """`result` is the last reading, or why there is none."""
+    """Polls one address. `result` is the last reading, or why there is none."""
 
     def __init__(
         self, address: Address, credentials: Credentials, *, with_traffic: bool, is_seed: bool = False

@@ -43,7 +43,7 @@ _SUSPECTED_KEYS = 3
 
 
 class Reader:
-    """The state that is valid for one connection. The next one may reach another process."""
+    """Reads a node's state over one connection. The next connection may reach another process."""
 
     def __init__(self, link: Client, with_traffic: bool, *, is_seed: bool = False) -> None:
         self._is_seed = is_seed

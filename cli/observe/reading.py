@@ -27,7 +27,10 @@ _MOVING_COMMANDS = ("migrate", "restore-asking", "cluster|setslot")
 
 @dataclass
 class Reading:
-    """`fields` combines INFO, CLUSTER INFO and a few directives. None means that the node cannot tell."""
+    """One poll of a node.
+
+    `fields` combines INFO, CLUSTER INFO and a few directives. None means that the node cannot tell.
+    """
 
     node: LiveNode
     fields: Mapping[str, str]
@@ -89,7 +92,7 @@ class Reading:
 
     @property
     def clients(self) -> float:
-        """Without the tool's own connection."""
+        """The number of connected clients, without the tool itself."""
         return max(self.number("connected_clients") - 1, 0)
 
     @property
@@ -130,7 +133,10 @@ class Reading:
         return (self.clock or self.time) - self.round_trip - sent_ms / 1000 if sent_ms else 0
 
     def misses(self, node_id: str) -> bool:
-        """FAIL is no proof: the flag can come from other nodes, and it outlasts the failure."""
+        """Whether this node gets no answer from a peer.
+
+        FAIL is no proof: the flag can come from other nodes, and it outlasts the failure.
+        """
         return self.silence(node_id) > SILENT_SECONDS or self.has_flagged(node_id, ["fail?"])
 
     def recent(

@@ -16,7 +16,7 @@ RETRY_REFUSED_SECONDS = 30
 
 
 class Requests:
-    """A command's title is its first two words."""
+    """Sends commands to a node, and counts them. A command's title is its first two words."""
 
     def __init__(self, link: Client) -> None:
         self.titles: set[str] = set()
@@ -45,12 +45,15 @@ class Requests:
         return own
 
     async def ask(self, command: Command) -> Reply:
-        """An error yields None."""
+        """Send one command, and return its reply, or None for an error."""
         (reply,) = await self.send(command)
         return None if isinstance(reply, ReplyError) else reply
 
     async def send(self, *commands: Command) -> list[Reply]:
-        """A refused command is rarely retried, to spare error counters and the ACL log. Its error stays."""
+        """Send a pipeline, but answer recently refused commands with their cached error.
+
+        That spares the node's error counters and its ACL log.
+        """
         now = trio.current_time()
         replies: dict[Command, Reply] = {}
         for command in commands:

@@ -31,7 +31,10 @@ class Spike:
 
 
 class SlowLog:
-    """Entries can be large, so it asks for the newest, whose id tells how many more are new."""
+    """Reads a node's slow log incrementally.
+
+    Entries can be large, so it asks for the newest, whose id tells how many more are new.
+    """
 
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
@@ -39,7 +42,10 @@ class SlowLog:
         self._entries: list[SlowCommand] = []
 
     async def read(self, own: Collection[str]) -> list[SlowCommand] | None:
-        """Newest first, without those whose first two words are in `own`. None if the node refuses."""
+        """Return the slow commands, newest first, or None if the node refuses.
+
+        The tool's own commands, whose first two words are in `own`, are left out.
+        """
         reply = await self._ask(("SLOWLOG", "GET", 1))
         if reply is None:
             return None

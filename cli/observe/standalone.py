@@ -57,7 +57,7 @@ class StandaloneNodes:
         }
         linked = set()
         for address, reading in readings.items():
-            if self._usual(address) == address:
+            if self._canonical_address(address) == address:
                 linked |= self._learn(address, reading, now)
         self._forget(now)
         members = []
@@ -73,7 +73,10 @@ class StandaloneNodes:
         return members
 
     def _belongs(self, address: Address, reading: Reading) -> bool:
-        """Behind NAT or a tunnel, another server may answer at the address of a replica."""
+        """Whether the server that has answered is part of this replication group.
+
+        Behind NAT or a tunnel, another server may answer at the address of a replica.
+        """
         if reading.is_cluster or address not in self._lines:
             return False
         return address in self._run_ids or self._lines[address].is_primary or not reading.node.is_primary
@@ -81,9 +84,11 @@ class StandaloneNodes:
     def _learn(self, address: Address, reading: Reading, now: float) -> set[Address]:
         """Record a node and those that it names. Returns those to which it has a working link."""
         node = StandaloneNode(address, reading.fields)
-        primary = self._usual(node.primary) if node.primary else None
+        primary = self._canonical_address(node.primary) if node.primary else None
         self._lines[address] = standalone_entry(address, primary)
-        links = {self._usual(replica.address): replica.state == "online" for replica in node.replicas}
+        links = {
+            self._canonical_address(replica.address): replica.state == "online" for replica in node.replicas
+        }
         if primary:
             links[primary] = not reading.is_link_down
         for other in links:
@@ -91,7 +96,7 @@ class StandaloneNodes:
         self._named_at |= dict.fromkeys((address, *links), now)
         return {other for other, is_up in links.items() if is_up}
 
-    def _usual(self, address: Address) -> Address:
+    def _canonical_address(self, address: Address) -> Address:
         run_id = self._run_ids.get(address)
         return next((first for first, each in self._run_ids.items() if each == run_id), address)
 
@@ -99,6 +104,6 @@ class StandaloneNodes:
         for address in self._lines.keys() - {self._seed}:
             if now - self._named_at[address] > FORGET_SECONDS:
                 self._run_ids.pop(address, None)
-            elif self._usual(address) == address:
+            elif self._canonical_address(address) == address:
                 continue
             del self._lines[address], self._named_at[address]

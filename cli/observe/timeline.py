@@ -26,11 +26,14 @@ class Timeline:
 
     @property
     def events(self) -> list[Event]:
-        """Oldest first."""
+        """All events, oldest first."""
         return sorted(self._events, key=lambda event: event.time)
 
     def add(self, witness: str, seen: NodeEvent) -> None:
-        """Adding an event of CLUSTER EVENTS again only updates its slots."""
+        """Add an event that one node has seen, merging it with other nodes' reports of the same.
+
+        Adding an event of CLUSTER EVENTS again only updates its slots.
+        """
         similar = self._by_subject.setdefault(_subject(seen.note), [])
         matches = [event for event in similar if _is_same(event, witness, seen)]
         if not matches:
@@ -54,7 +57,10 @@ class Timeline:
 
 
 def _subject(note: Note) -> str:
-    """The texts of a FAIL differ, because only a node that counted the reports can name their senders."""
+    """Return the key under which reports of the same event are grouped.
+
+    The texts of a FAIL differ, because only a node that counted the reports can name their senders.
+    """
     return note.node if note.kind is Kind.FAIL else note.text
 
 

@@ -91,7 +91,10 @@ class KeyMeter:
         ]
 
     def _add_window(self, keys: list[HotKey], fields: Mapping[str, str]) -> None:
-        """Skip a sampled window that was read twice. Exact windows are equal whenever the load is steady."""
+        """Add a time window of hot keys to the average.
+
+        Skip a sampled window that was read twice. Exact windows are equal whenever the load is steady.
+        """
         seconds = as_number(fields.get("hotkeys-window-seconds")) or 1
         percent = as_number(fields.get("hotkeys-sampling-percentage")) or 1
         if fields.get("hotkeys_last_window_exact") == "1":
@@ -140,7 +143,10 @@ class SlotMeter:
         return {slot: rate for slot, rate in self._rates.items() if rate > 0 and is_owned[slot] == "1"}
 
     def _next_blocks(self, owned: int) -> list[tuple[int, int]]:
-        """A rate needs two readings, so all blocks are due if there has been none."""
+        """Return the slot ranges to read in this round.
+
+        A rate needs two readings, so all blocks are due if there has been none.
+        """
         blocks = [(first, first + BLOCK_SLOTS - 1) for first in range(0, SLOT_COUNT, BLOCK_SLOTS)]
         due = blocks[self._round % ROUNDS_PER_SWEEP :: ROUNDS_PER_SWEEP]
         if not self._totals:

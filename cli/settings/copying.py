@@ -57,7 +57,9 @@ class Copier:
     """Has "directives" and "users", if any were copied."""
 
     async def copy_functions(self, member: Client) -> None:
-        """Call this first: `maxmemory` or `min-replicas-to-write` can make the node refuse them.
+        """Load the model's function libraries on the new node.
+
+        Call this first, because `maxmemory` or `min-replicas-to-write` can make the node refuse them.
 
         Every version can load the code, but not the dump of a later one. So the dump is only for a user who
         may not read or load the code.
@@ -84,8 +86,8 @@ class Copier:
 
     def _require_taken(self, reply: Reply) -> None:
         if isinstance(reply, ReplyError):
-            cure = "allow FUNCTION LIST and LOAD" if reply.code == "NOPERM" else "FUNCTION FLUSH it"
-            raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {cure}")
+            remedy = "allow FUNCTION LIST and LOAD" if reply.code == "NOPERM" else "FUNCTION FLUSH it"
+            raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {remedy}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:
         own = self.own.directives
@@ -110,7 +112,9 @@ class Copier:
             await self._wait_for_aof()
 
     async def copy_users(self, catalog: Catalog, login: Credentials, credentials: Credentials) -> None:
-        """`link` has used `login`, and the tool uses `credentials` for the other nodes.
+        """Make the new node's ACL users match the model's.
+
+        `link` has used `login`, and the tool uses `credentials` for the other nodes.
 
         The user of `link` changes last, because it may lose its permissions. If the tool will need another
         one, that must work before. So an interruption or a refusal never locks the tool out.
@@ -155,7 +159,7 @@ class Copier:
         return commands
 
     async def _change(self, kind: str, subject: str, commands: Sequence[Command]) -> bool:
-        """The last of the commands decides."""
+        """Send the commands of one change, and warn if the last of them fails. Returns whether it worked."""
         *_, reply = await self.link.call_many(commands)
         if not isinstance(reply, ReplyError):
             self.changed.add(kind)
@@ -168,7 +172,10 @@ class Copier:
         return False
 
     async def _wait_for_aof(self) -> None:
-        """Until its first rewrite has ended, a new AOF protects nothing."""
+        """Wait for the node's first AOF rewrite, or warn.
+
+        Until its first rewrite has ended, a new AOF protects nothing.
+        """
         deadline = trio.current_time() + _AOF_SECONDS
         while True:
             state = await read_info(self.link, "persistence")
@@ -194,7 +201,10 @@ class Copier:
 
 
 def _differing(own: Directives, wanted: Directives) -> list[str]:
-    """A directive that only one of the two servers has is left out."""
+    """List the cluster-wide directives whose values differ.
+
+    A directive that only one of the two servers has is left out.
+    """
     names = sorted(filter(is_shared, own.keys() & wanted.keys()))
     return [name for name in names if meaning(name, own[name]) != meaning(name, wanted[name])]
 

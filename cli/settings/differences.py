@@ -88,7 +88,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """`settings` has those of each of the `nodes`, by id."""
+    """The settings of several nodes, by ID, and where they differ."""
 
     nodes: Sequence[LiveNode]
     settings: Mapping[str, Settings]
@@ -171,7 +171,7 @@ class Comparison:
             yield Difference("stemmers", "PyStemmer", [Variant(release(group[0]), group) for group in groups])
 
     def _availability(self, kind: str, name: str, nodes: Sequence[LiveNode]) -> Difference:
-        """Like `_directive`, for one that some servers lack."""
+        """Group the nodes by their state of a directive that some servers lack."""
 
         def state(node: LiveNode) -> str:
             value = self.settings[node.id].value(name)
@@ -207,7 +207,7 @@ class Comparison:
 
 
 async def compare(nodes: Sequence[LiveNode], links: Mapping[str, Client]) -> Comparison:
-    """`links` has a connection for the id of each node."""
+    """Read the settings of these nodes for comparison. `links` is keyed by node ID."""
     settings = await read_all(links)
     return Comparison(nodes, settings, await read_catalog(links.values(), settings.values()))
 
@@ -220,7 +220,10 @@ def _grouped(nodes: Sequence[LiveNode], key: Callable[[LiveNode], Hashable]) -> 
 
 
 def _numbered(values: Sequence[tuple[LiveNode, Hashable]]) -> list[Variant]:
-    """Variants of something that is secret or long. None means that the node lacks it."""
+    """Group nodes by a value that is too secret or long to print, and number the variants.
+
+    None means that the node lacks it.
+    """
     by_id = {node.id: value for node, value in values}
     groups = _grouped([node for node, _ in values], lambda node: by_id[node.id])
     present = [group for group in groups if by_id[group[0].id] is not None]

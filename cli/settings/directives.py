@@ -44,7 +44,7 @@ def is_shared(name: str) -> bool:
 
 
 def is_about_data(name: str) -> bool:
-    """Whether it makes no sense on a witness."""
+    """Whether a directive concerns stored data, and so makes no sense on a witness."""
     return name in (*PERSISTENCE, *EVICTION) or name.startswith("cluster-durable-")
 
 
@@ -53,12 +53,15 @@ def is_secret(name: str) -> bool:
 
 
 def may_show(name: str) -> bool:
-    """An unknown directive, such as a module's, might hold a secret too."""
+    """Whether a directive's value is safe to print.
+
+    An unknown directive, such as a module's, might hold a secret too.
+    """
     return name in DEFAULTS and not is_secret(name)
 
 
 def is_default(name: str, value: bytes) -> bool:
-    """False if the default is unknown."""
+    """Whether a directive has its default value. False if the default is unknown."""
     return name in DEFAULTS and meaning(name, value) == meaning(name, DEFAULTS[name].encode())
 
 

@@ -26,7 +26,7 @@ _MAX_CATEGORIES = 64
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """None means that the node does not tell."""
+    """A node's users, functions and directives. None means that the node refuses to tell."""
 
     address: Address
     users: Mapping[bytes, User] | None = field(default=None, repr=False)
@@ -69,7 +69,7 @@ async def read_libraries(link: Client, *selection: str | bytes) -> dict[bytes, b
 
 
 async def read_all(links: Mapping[str, Client]) -> dict[str, Settings]:
-    """Both have node ids as keys. A node that has just gone down tells nothing."""
+    """Read each node's settings, by node ID. A node that has just gone down tells nothing."""
 
     async def read(link: Client) -> Settings:
         try:
@@ -81,7 +81,7 @@ async def read_all(links: Mapping[str, Client]) -> dict[str, Settings]:
 
 
 async def read_catalog(links: Iterable[Client], nodes: Iterable[Settings]) -> Catalog:
-    """What it takes to compare the users of these nodes: nothing, if their command rules read the same.
+    """Read the ACL categories needed to compare users, or none if their command rules are identical.
 
     Otherwise the categories of the node with the fewest commands, which is the oldest version.
     """

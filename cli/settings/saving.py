@@ -31,7 +31,7 @@ _READABLE_BY_OTHERS = stat.S_IRGRP | stat.S_IROTH
 async def save_settings(
     link: Client, before: Settings | None, changed: Collection[str], *, is_own: bool
 ) -> list[str]:
-    """Save the `changed` users or directives. Returns why some were not saved, with the cure.
+    """Save the `changed` users or directives. Returns why some were not saved, with the remedy.
 
     `before` has the users that the node started with, unless all of them are known to come from its file.
     `is_own` is for a node of `shoal up`.
@@ -58,12 +58,11 @@ async def save_settings(
         obstacle = ""
         if has_secrets or (has_hashes and not acl_file):
             obstacle = "" if keeps_permissions and _is_private(config_file) else _exposure(config_file)
-        if (
-            before
-            and not acl_file
-            and not _own_users(before) <= (_users_in(config_file) if is_here else set())
-        ):
-            obstacle = f"its users may be defined outside of {config_file}. Make sure that none is"
+        if before and not acl_file:
+            users_at_start = _own_users(before)
+            users_in_file = _users_in(config_file) if is_here else set()
+            if not users_at_start <= users_in_file:
+                obstacle = f"its users may be defined outside of {config_file}. Make sure that none is"
         problems.append(await _save(link, "CONFIG REWRITE", obstacle))
     return list(filter(None, problems))
 

@@ -25,7 +25,10 @@ class User:
 
     @classmethod
     def parse(cls, line: bytes) -> User:
-        """Names and patterns have no spaces, and only a selector begins with a parenthesis."""
+        """Parse a line of ACL LIST.
+
+        Names and patterns have no spaces, and only a selector begins with a parenthesis.
+        """
         name, _, rules = line.removeprefix(b"user ").partition(b" ")
         root, *selectors = rules.split(b" (")
         return cls(name, root.split(), [each.removesuffix(b")").split() for each in selectors])
@@ -50,7 +53,7 @@ class User:
         return self.name == DEFAULT and is_plain and not self.selectors
 
     def meaning(self, catalog: Catalog) -> Hashable:
-        """Equal for users with the same passwords and permissions."""
+        """Return a canonical form, which is equal for users with the same passwords and permissions."""
         return _meaning(self.root, catalog), frozenset(_meaning(each, catalog) for each in self.selectors)
 
 
@@ -59,7 +62,10 @@ def _is_command_rule(rule: bytes) -> bool:
 
 
 def _meaning(rules: Sequence[bytes], catalog: Catalog) -> Hashable:
-    """Command rules count by their effect, because Redis 7.0 lists other rules than it was given."""
+    """Return a canonical form of ACL rules.
+
+    Command rules count by their effect, because Redis 7.0 lists other rules than it was given.
+    """
     commands = [rule for rule in rules if _is_command_rule(rule)]
     others = frozenset(rules).difference(commands, _IMPLIED)
     return others, _effect(commands, catalog) if catalog else tuple(commands)

@@ -3,7 +3,7 @@
 - modes.py: one command, a prompt, a scan or a bulk load. Start here.
 - options.py: the command line.
 - session.py: the connection, which logs in, reconnects and follows redirects.
-- endpoints.py: the addresses of nodes, as cluster clients learn them.
+- slot_map.py: the owners of slots, from CLUSTER SLOTS and redirects.
 - shards.py, monitor.py: commands for all primaries of a cluster.
 - notes.py: what a command has left out, for standard error.
 - pipe.py, pipe_progress.py: the bulk load.

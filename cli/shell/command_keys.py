@@ -17,7 +17,10 @@ _KeyRule = Callable[[Sequence[bytes]], Sequence[bytes]]
 
 
 class KeyFinder:
-    """Asks once for each name. Only a command whose keys have no fixed positions costs a round trip."""
+    """Finds the keys of commands with the server's help.
+
+    Asks once for each name. Only a command whose keys have no fixed positions costs a round trip.
+    """
 
     def __init__(self, connection: Callable[[], BlockingClient]) -> None:
         self._connection = connection

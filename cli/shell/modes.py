@@ -96,7 +96,7 @@ class Shell:
                     self._print(client.receive())
 
     def execute_line(self, line: bytes) -> bool:
-        """Return False if the line asks to quit."""
+        """Run one line of input. Returns False if it asks to quit."""
         if line.strip().lower() in (b"quit", b"exit"):
             return False
         try:
@@ -126,7 +126,7 @@ class Shell:
                 print_stderr(escape(str(problem)))
 
     def survey(self, options: Namespace) -> None:
-        """The modes that cover all keys."""
+        """Run --scan, --bigkeys, --memkeys or --stat on all primaries."""
         scan = ("MATCH", options.pattern, "COUNT", options.count)
         with self._session.primaries() as clients:
             if options.scan:

@@ -16,8 +16,8 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
-from shoal.cli.shell.endpoints import read_primaries
 from shoal.cli.shell.session import Session
+from shoal.cli.shell.slot_map import read_primaries
 
 _REFRESH_SECONDS = 1.0
 _TIMEOUT_SECONDS = 5.0

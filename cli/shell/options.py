@@ -102,7 +102,7 @@ def split_arguments(parser: argparse.ArgumentParser, arguments: Sequence[str]) -
 
 
 def _is_address(word: str, options: Sequence[str]) -> bool:
-    """The words after `--eval` and `--cluster` are their arguments."""
+    """Whether an argument is the server's address. After `--eval` or `--cluster`, none is."""
     names = {option.partition("=")[0] for option in options}
     return ADDRESS.fullmatch(word) is not None and not names & {"--eval", "--cluster"}
 

@@ -26,7 +26,7 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
 from shoal.cli.shell.command_keys import SCRIPT_CALLS
-from shoal.cli.shell.endpoints import parse_redirect, read_slot_ranges
+from shoal.cli.shell.slot_map import parse_redirect, read_slot_ranges
 from shoal.cluster.routing import Refusal
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.node.resp.writer import encode_commands

@@ -14,12 +14,11 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.membership import read_membership, seed_addresses
 from shoal.cli.local.ports import plain_port
-from shoal.cli.local.selection import to_connect
+from shoal.cli.local.selection import select_to_connect
 from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.local.target import apply_target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, is_ip
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
-from shoal.cli.shell.endpoints import parse_redirect
 from shoal.cli.shell.notes import Notes, is_miss, is_per_node
 from shoal.cli.shell.shards import (
     READS_ALL_KEYS,
@@ -28,6 +27,7 @@ from shoal.cli.shell.shards import (
     open_shards,
     run_on_shards,
 )
+from shoal.cli.shell.slot_map import parse_redirect
 from shoal.cli.tls_choice import choose_tls
 
 _MAX_REDIRECTS = 16
@@ -45,7 +45,7 @@ class Session:
         """Whether to leave out what redis-cli lacks: notes and the progress bar."""
         self._names_node = bool(options.seeds)
         apply_target_seeds(options)
-        server = None if options.seeds else to_connect()
+        server = None if options.seeds else select_to_connect()
         self._local = local = server.cluster if server else None
         if local is None and not options.seeds:
             options.seeds = [_DEFAULT_ADDRESS]
@@ -232,7 +232,7 @@ class Session:
         return Address(node.host, port) if (port := plain_port(self._local, node.port)) else None
 
     def _turns_to_plain_port(self, reply: Frame, node: Address | str) -> bool:
-        """Once the local cluster refuses a database, use its plain ports. They also cover all shards."""
+        """Switch to the local cluster's proxies if this reply refuses a database. Returns whether it did."""
         is_refused = reply.is_error and reply.data == _ONLY_DATABASE_0 and not self._is_in_transaction
         if not is_refused or self.uses_plain_port or self._plain_address(node) is None:
             return False

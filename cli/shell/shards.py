@@ -16,7 +16,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
-from shoal.cli.shell.endpoints import read_primaries
+from shoal.cli.shell.slot_map import read_primaries
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits
 

@@ -5,7 +5,7 @@
 - standalone.py: the same for a node that is not in cluster mode.
 - endpoints.py, peers.py, names.py: a node's address for the tool, for other nodes, and as a user gives it.
 - liveness.py: whether a node that does not answer is down.
-- plain_ports.py, usual_ports.py: finding one kind of port from the other.
+- plain_ports.py, client_ports.py: finding one kind of port from the other.
 - health.py, advice.py, reports.py: the checks of `shoal check`, and their output.
 - slot_plans.py, load_plans.py: which node should get which slots.
 - creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.

@@ -32,6 +32,7 @@ class Advice:
 
 
 def advise(view: Topology, health: Health) -> list[Advice]:
+    """Group the slots with problems by cause, each with the command that helps."""
     fix = f"shoal fix {view.seed}"
     opened = bits_of(each.slot for each in health.open_slots)
     uncovered = ranges_to_bits(health.uncovered) & ~health.unchecked
@@ -62,7 +63,10 @@ def advise(view: Topology, health: Health) -> list[Advice]:
 
 
 def advise_on_migration(view: Topology, migration: Migration) -> Advice:
-    """A source that has granted its slots waits for the target, however long that takes."""
+    """Describe a running migration, with a remedy if its target is lost.
+
+    A source that has granted its slots waits for the target, however long that takes.
+    """
     if migration.state == "failover-granted" and migration.target not in running_unread(view):
         for lost in view.unreachable:
             if lost.line.id == migration.target:

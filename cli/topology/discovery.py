@@ -47,7 +47,7 @@ class Cluster:
         self.credentials = credentials
         self._connections: dict[str, Client] = {}
         self._silent: set[str] = set()
-        self._entry = seed
+        self._pinned_seed = seed
         """The seed, narrowed to one node if its name leads to several."""
         self._endpoint_type: EndpointType | None = None
         self._plain_connections: dict[str, Client] = {}
@@ -155,7 +155,7 @@ class Cluster:
         """Read the seed's view, falling back to any other connected node."""
         known = {link.address: (node_id, link) for node_id, link in self._connections.items()}
         lost: CliError | None = None
-        for address in dict.fromkeys((self._entry, *known)):
+        for address in dict.fromkeys((self._pinned_seed, *known)):
             node_id, connected = known.get(address, ("", None))
             try:
                 return await self._read_first(address, connected)
@@ -174,7 +174,7 @@ class Cluster:
                 self._endpoint_type = parse_endpoint_type(slots)
             if connected is None and await _leads_to_several(address, node.view):
                 # Later connections, such as that for a snapshot, must reach the same node.
-                self._entry = link.address = Address(link.peer_ip, address.port)
+                self._pinned_seed = link.address = Address(link.peer_ip, address.port)
             return replace(node, address=link.address), link
         except BaseException:
             if connected is None:
@@ -242,7 +242,7 @@ async def open_cluster(seed: Address, credentials: Credentials) -> AsyncIterator
 
 
 async def _require_info(connection: Client) -> None:
-    """Without it, the tool can use neither a standalone server nor a plain port."""
+    """Raise if the user may not run INFO, which the tool needs on a standalone server or a plain port."""
     (reply,) = await connection.call_many([("INFO", "server")])
     if isinstance(reply, ReplyError) and reply.code == "NOPERM":
         raise NotInClusterModeError(

@@ -32,7 +32,7 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
 
 
 async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
-    """Like `count_keys`, but a home slot also has the keys of its whole database."""
+    """Count the keys that move with each slot, including those of a database whose home slot it is."""
     counts = await count_keys(cluster.connection(node_id), slots)
     whole = keys_by_home_slot(cluster.view.find(node_id))
     return [keys + whole[slot] for slot, keys in zip(slots, counts, strict=True)]
@@ -57,6 +57,7 @@ async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) ->
 
 
 async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | None:
+    """Read each slot's memory from CLUSTER SLOT-STATS, or return None if the node does not report it."""
     sizes: dict[int, int] = {}
     for start in range(0, len(slots), _COUNT_AT_ONCE):
         ranges = slot_ranges(sorted(slots[start : start + _COUNT_AT_ONCE]))

@@ -36,7 +36,8 @@ def plan_by_load(
             load = loads[slot]
             if load >= -2 * surplus[target]:  # staying with one target keeps ranges of slots together
                 target = min(staying, key=surplus.__getitem__)
-            if source in leaving or (left > 1 and 0 < load < 2 * min(surplus[source], -surplus[target])):
+            improves_both = 0 < load < 2 * min(surplus[source], -surplus[target])
+            if source in leaving or (left > 1 and improves_both):
                 routes.setdefault((source, target), []).append(slot)
                 surplus[source] -= load
                 surplus[target] += load

@@ -9,15 +9,15 @@ from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 
 
 @dataclass(frozen=True, slots=True)
-class Gaps:
-    """The given nodes are one cluster, except that `newcomers` stand where it expects the `missing` ids."""
+class Replacements:
+    """A cluster in which empty `newcomers` have replaced the `missing` members, as after a lost disk."""
 
     member: LiveNode
     newcomers: Sequence[LiveNode]
     missing: Sequence[NodeEntry]
 
     def advice(self) -> list[str]:
-        """How to do by hand what the nodes of a single shard do by themselves."""
+        """Return the manual steps that add the empty nodes and remove the lost ones."""
         seed = self.member.address
         lines = [_takeover_advice(line) for line in self.missing if line.ranges]
         for node in self.newcomers:
@@ -28,8 +28,8 @@ class Gaps:
         return lines + [f"Then remove the lost one: shoal del-node {seed} {line.id}" for line in self.missing]
 
 
-def find_gaps(nodes: Sequence[LiveNode]) -> Gaps | None:
-    """None unless these nodes can be one cluster in which some have lost their disks.
+def find_replacements(nodes: Sequence[LiveNode]) -> Replacements | None:
+    """Recognize one cluster in which some nodes have lost their disks. Return None for anything else.
 
     A node that has begun to rejoin is no longer empty, and may not know all members yet.
     """
@@ -41,7 +41,7 @@ def find_gaps(nodes: Sequence[LiveNode]) -> Gaps | None:
     is_related = all(_is_empty(node) or _known_ids(node) & known for node in newcomers)
     has_begun = member.has_single_shard_directive and len(known) > 1
     if is_related and len(newcomers) <= len(missing) and len(known) > 1 and (newcomers or has_begun):
-        return Gaps(member, newcomers, missing)
+        return Replacements(member, newcomers, missing)
     return None
 
 

@@ -50,7 +50,10 @@ class Migration:
 
 
 async def find_dialect(node: Client) -> Dialect | None:
-    """Two nodes can migrate slots if they have the same dialect. Shoal's transfer is that of Valkey."""
+    """Detect which atomic migration commands a node has, if any.
+
+    Two nodes can migrate slots if they have the same dialect. Shoal's transfer is that of Valkey.
+    """
     for dialect in Dialect:
         (reply,) = await node.call_many([dialect.value])
         if isinstance(reply, list):

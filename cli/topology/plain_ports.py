@@ -11,7 +11,10 @@ CLUSTER_MODE = "cluster-enabled"
 
 
 async def find_plain_port(node: Client, credentials: Credentials) -> Address:
-    """The one that takes the same kind of connection as `node`. Raises CliError if it is closed."""
+    """Return the address of a node's proxy, with TLS if `credentials` use it.
+
+    Raises CliError if it is closed.
+    """
     directive = PLAIN_PORT if credentials.tls is None else PLAIN_TLS_PORT
     match await node.call("CONFIG", "GET", directive):
         case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
@@ -20,12 +23,12 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
 
 
 async def has_cluster_directive(server: Client) -> bool:
-    """For a server that says it is standalone. A plain port says so too, except in its directives."""
+    """Whether CONFIG GET shows cluster mode. That exposes a proxy, whose INFO claims to be standalone."""
     return await server.call_many([("CONFIG", "GET", CLUSTER_MODE)]) == [[CLUSTER_MODE.encode(), b"yes"]]
 
 
 async def refuse_plain_port(server: Client) -> None:
-    """For an address that must be one node or one server. A plain port stands for a whole cluster."""
+    """Raise CliError if this is a plain port, which stands for a whole cluster rather than one server."""
     if await has_cluster_directive(server):
         raise plain_port_error(server.address)
 

@@ -120,7 +120,10 @@ async def _find_unlisted(links: Links, nodes: Sequence[LiveNode]) -> list[tuple[
         return {expect_text(entry[2]) for entry in entries if isinstance(entry, list) and len(entry) > 2}
 
     async def can_be_listed(link: Client) -> bool:
-        """A replica is listed once its offset is above 0. An idle Redis takes ten seconds to get there."""
+        """Whether CLUSTER SLOTS can be expected to list this replica soon.
+
+        A replica is listed once its offset is above 0. An idle Redis takes ten seconds to get there.
+        """
         info = parse_info(expect_text(await link.call("INFO")))
         return "shoal_version" in info or info.get("slave_repl_offset") != "0"
 

@@ -11,7 +11,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Links
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import read_node
-from shoal.cli.topology.lost_nodes import Gaps, find_gaps
+from shoal.cli.topology.lost_nodes import Replacements, find_replacements
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.views import LiveNode, Topology
 
@@ -28,23 +28,26 @@ async def are_one_cluster(links: Links) -> bool:
     return len(nodes) > 1 and all(everyone <= {line.id for line in node.view} for node in nodes)
 
 
-async def read_gaps(links: Links) -> Gaps | None:
-    return find_gaps(await for_each(list(links.values()), read_node))
+async def read_replacements(links: Links) -> Replacements | None:
+    return find_replacements(await for_each(list(links.values()), read_node))
 
 
-async def wait_for_newcomers(links: Links, gaps: Gaps) -> None:
+async def wait_for_newcomers(links: Links, replacements: Replacements) -> None:
     """Wait until the empty nodes have rejoined their single shard. In other clusters, that is up to the user.
 
     The members may have to be reconnected first. The empty nodes get no MEET: they decide by themselves.
     """
-    deadline = trio.current_time() + (NEWCOMER_TIMEOUT if gaps.member.has_single_shard_directive else 0)
+    deadline = trio.current_time() + (
+        NEWCOMER_TIMEOUT if replacements.member.has_single_shard_directive else 0
+    )
     last_met: dict[tuple[Address, Address], float] = {}
     while not await are_one_cluster(links):
         if trio.current_time() >= deadline:
-            gaps = await read_gaps(links) or gaps
-            names = ", ".join(str(node.address) for node in gaps.newcomers) or "a node"
+            replacements = await read_replacements(links) or replacements
+            names = ", ".join(str(node.address) for node in replacements.newcomers) or "a node"
             raise CliError(
-                f"the cluster of {gaps.member.address} exists, but {names} has not rejoined it", gaps.advice()
+                f"the cluster of {replacements.member.address} exists, but {names} has not rejoined it",
+                replacements.advice(),
             )
         await _meet_disconnected(links, last_met)
         await trio.sleep(_NEWCOMER_POLL_SECONDS)
@@ -80,7 +83,7 @@ async def reconnect(links: Links) -> None:
 
 
 async def _meet_disconnected(links: Links, last_met: dict[tuple[Address, Address], float]) -> bool:
-    """Returns whether any nodes are disconnected."""
+    """Send a rate-limited MEET for each disconnected pair of nodes. Return whether there is any."""
     nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
     disconnected = find_disconnected(nodes)
     now = trio.current_time()

@@ -62,7 +62,7 @@ def _report_open_slots(view: Topology, health: Health, printer: Printer) -> None
 
 
 def _list_slots(slots: list[int], printer: Printer) -> str:
-    """Ranges on a terminal. Scripts get each number, as from redis-cli."""
+    """Format slots, as ranges on a terminal. Scripts get each number, as from redis-cli."""
     return (
         format_ranges(tuple(slot_ranges(sorted(slots)))) if printer.is_terminal else ",".join(map(str, slots))
     )
@@ -109,7 +109,7 @@ def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> No
 
 
 def _amount(number: int, noun: str, printer: Printer) -> str:
-    """redis-cli has older terms, and always uses the plural."""
+    """Format a count with its noun. redis-cli has older terms, and always uses the plural."""
     if printer.mimics_redis_cli:
         return f"{number} {_REDIS_CLI_NOUNS.get(noun, noun)}s"
     return count(number, noun)

@@ -93,7 +93,10 @@ def warn_of_growth(view: Topology, printer: Printer) -> None:
 
 
 def check_may_split(view: Topology, printer: Printer) -> bool:
-    """Call this before slots move. Returns whether that ends a single shard, after a warning."""
+    """Warn if moving slots would split a single shard, and return whether it would.
+
+    Raises CliError if that would strand keys in databases above 0.
+    """
     if view.single_shard is None:
         return False
     if not view.whole_databases and (used := _other_databases(view)):

@@ -20,8 +20,8 @@ from shoal.cluster.plans import Move, apportion, even_ranges, plan_moves
 SAFE_PRIMARIES = 3
 
 
-class _Place(NamedTuple):
-    """What can fail together with a node. Without a zone, its host counts as one."""
+class _FailureDomain(NamedTuple):
+    """A node's failure domains. Without a zone, its host counts as one."""
 
     zone: str
     host: str
@@ -67,7 +67,7 @@ def plan_cluster(
         )
     zones = zones or {}
     hosts = {address: address.host for address in addresses} | dict(hosts or {})
-    places = {address: _Place(zones.get(address, host), host) for address, host in hosts.items()}
+    places = {address: _FailureDomain(zones.get(address, host), host) for address, host in hosts.items()}
     by_host = _interleave(addresses, lambda address: places[address].host)
     interleaved = _interleave(by_host, lambda address: places[address].zone)
     primaries = interleaved[:primary_count]
@@ -91,11 +91,11 @@ def _interleave(addresses: Sequence[Address], place_of: Callable[[Address], str]
 
 
 def _place_replicas(
-    primaries: Sequence[Address], spare: Sequence[Address], places: Mapping[Address, _Place]
+    primaries: Sequence[Address], spare: Sequence[Address], places: Mapping[Address, _FailureDomain]
 ) -> list[list[Address]]:
     """Assign replicas round-robin, then swap pairs to separate nodes in one zone or on one host.
 
-    This terminates because every swap lowers `_sharing`.
+    This terminates because every swap lowers `_affinity_penalty`.
     """
     shards: list[list[Address]] = [[primary] for primary in primaries]
     for index, address in enumerate(spare):
@@ -105,26 +105,26 @@ def _place_replicas(
     return [shard[1:] for shard in shards]
 
 
-def _exchange_once(shards: list[list[Address]], places: Mapping[Address, _Place]) -> bool:
+def _exchange_once(shards: list[list[Address]], places: Mapping[Address, _FailureDomain]) -> bool:
     """Swap the first pair of replicas whose swap lowers the number of shared zones, or else of hosts."""
     for left in shards:
-        if _sharing(left, places) == 0:
+        if _affinity_penalty(left, places) == 0:
             continue
         for right in shards:
             if right is left:
                 continue
-            before = _sharing(left, places) + _sharing(right, places)
+            before = _affinity_penalty(left, places) + _affinity_penalty(right, places)
             for i in range(1, len(left)):
                 for j in range(1, len(right)):
                     left[i], right[j] = right[j], left[i]
-                    if _sharing(left, places) + _sharing(right, places) < before:
+                    if _affinity_penalty(left, places) + _affinity_penalty(right, places) < before:
                         return True
                     left[i], right[j] = right[j], left[i]
     return False
 
 
-def _sharing(shard: Sequence[Address], places: Mapping[Address, _Place]) -> int:
-    """A shared zone weighs more than any number of shared hosts."""
+def _affinity_penalty(shard: Sequence[Address], places: Mapping[Address, _FailureDomain]) -> int:
+    """Score a shard's anti-affinity violations. A shared zone weighs more than any number of shared hosts."""
     zones = {places[address].zone for address in shard}
     hosts = {places[address].host for address in shard}
     return (len(shard) - len(zones)) * len(places) + len(shard) - len(hosts)
@@ -191,7 +191,7 @@ def plan_rebalance(
 
 
 def weights_of(nodes: Iterable[str], weights: Mapping[str, Fraction]) -> list[Fraction]:
-    """Raises CliError if no node would get a share."""
+    """Return the nodes' weights. Raises CliError if all are zero."""
     chosen = [weights[node] for node in nodes]
     if sum(chosen) <= 0:
         raise CliError("all weights are zero; give at least one node a weight above 0")
@@ -206,7 +206,10 @@ def _surplus(slots: Mapping[str, Sequence[int]], weights: Mapping[str, Fraction]
 
 
 def _exceeds_threshold(count: int, surplus: int, threshold_percent: float, nodes: int) -> bool:
-    """The threshold is a percentage of the node's slots. At 0, only rounding errors are tolerated."""
+    """Whether a node is far enough from its share to need a rebalance.
+
+    The threshold is a percentage of the node's slots. At 0, only rounding errors are tolerated.
+    """
     if not threshold_percent:
         return abs(surplus) >= nodes
     if not count:

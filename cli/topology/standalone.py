@@ -63,7 +63,7 @@ class StandaloneNode:
 
 
 async def read_standalone(link: Client) -> StandaloneNode | None:
-    """Returns None unless the node says that it is not in cluster mode."""
+    """Read a standalone server's INFO. Returns None unless it says that it is not in cluster mode."""
     (reply,) = await link.call_many([("INFO",)])
     info = parse_info_reply(reply)
     if info.get("cluster_enabled") != "0":
@@ -95,7 +95,7 @@ class StandaloneGroup(Cluster):
         await self.connection(str(self.seed)).select(database)
 
     async def has_database(self, database: int) -> bool:
-        """Ask with SELECT, because many hosted servers refuse CONFIG GET."""
+        """Whether SELECT accepts the database. Many hosted servers would refuse CONFIG GET."""
         try:
             await self.select(database)
         except ReplyError:
@@ -113,7 +113,10 @@ class StandaloneGroup(Cluster):
         return node
 
     async def _read_replica(self, listed: ListedReplica) -> LiveNode | Unreachable:
-        """Behind NAT or a tunnel, the listed address may be that of another server."""
+        """Read a listed replica, and verify its replication ID.
+
+        Behind NAT or a tunnel, the listed address may be that of another server.
+        """
         try:
             node = await self._read(listed.address)
             if node.primary and node.info.get("master_replid") == self.node.info.get("master_replid"):
@@ -144,7 +147,10 @@ async def open_any(
 
 
 def standalone_entry(address: Address, primary: Address | None) -> NodeEntry:
-    """A standalone server has no lasting id, so its address serves as one."""
+    """Describe a standalone server as a line of CLUSTER NODES.
+
+    A standalone server has no lasting id, so its address serves as one.
+    """
     return NodeEntry(
         id=str(address),
         host=address.host,

@@ -225,7 +225,10 @@ class LiveNode:
 
     @property
     def is_primary(self) -> bool:
-        """A witness does not count, although CLUSTER NODES lists it as a primary without slots."""
+        """Whether the node is a primary.
+
+        A witness does not count, although CLUSTER NODES lists it as a primary without slots.
+        """
         return self.line.is_primary and not self.is_witness
 
     @property

@@ -98,6 +98,7 @@ class _ListChecker:
         return Finding(anomaly, self._key, detail, operations)
 
     def _extra_values(self, values: list[bytes], *read: Operation) -> Iterator[Finding]:
+        """Find the values that were never sent, were refused, or occur twice."""
         seen: set[bytes] = set()
         for value in values:
             write = self._writes.get(value)
@@ -110,7 +111,7 @@ class _ListChecker:
             seen.add(value)
 
     def _first_reordering(self) -> Iterator[Finding]:
-        """Stop at the first misplaced value, since it displaces the rest.
+        """Find the first value that is out of order. It displaces the rest, so they are not reported.
 
         A failover drops only the end of a list, so even a lossy server keeps each survivor in its place.
         """
@@ -135,6 +136,7 @@ class _ListChecker:
                 newest = write
 
     def _diverging_read(self, read: Operation, values: list[bytes]) -> Iterator[Finding]:
+        """Classify a read that is not a prefix of the final list."""
         yield from self._extra_values(values, read)
         sent = [value for value in dict.fromkeys(values) if value in self._writes]
         if undone := [self._writes[value] for value in sent if value not in self._survivors]:
@@ -145,6 +147,7 @@ class _ListChecker:
             yield self._finding(Anomaly.REORDERED, "was read in another order, or with a gap", read)
 
     def _premature_reads(self, reads_by_length: Mapping[int, list[Operation]]) -> Iterator[Finding]:
+        """Find the reads that returned a value before it was sent."""
         newest = -1
         for length, value in enumerate(self._final, 1):
             if (write := self._writes.get(value)) is not None:
@@ -154,7 +157,10 @@ class _ListChecker:
                     yield self._finding(Anomaly.PHANTOM, f"held {newest} before it was sent", read)
 
     def _stale_reads(self, reads_by_length: Mapping[int, list[Operation]]) -> Iterator[Finding]:
-        """Walk backwards, and keep the earliest reply that showed the list to be longer."""
+        """Find the reads that missed a write which was acknowledged or read before they began.
+
+        Walk backwards, and keep the earliest reply that showed the list to be longer.
+        """
         witness: Operation | None = None
         for length in reversed(range(len(self._final))):
             for proof in (self._writes.get(self._final[length]), *reads_by_length.get(length + 1, ())):
@@ -167,6 +173,7 @@ class _ListChecker:
 
 
 def _torn_transactions(history: History, final: FinalLists) -> Iterator[Finding]:
+    """Find the transactions that are visible in only some of their keys."""
     writes: defaultdict[tuple[bytes, ...], dict[bytes, Operation]] = defaultdict(dict)
     reads: list[Operation] = []
     for operation in history.operations:

@@ -88,7 +88,10 @@ class _SlotClient:
         return False
 
     async def _require_primary(self, link: Client) -> None:
-        """As a Sentinel client does. The replicas of a single shard answer reads, which may be stale."""
+        """Raise CliError unless the node is the primary, as a Sentinel client does.
+
+        The replicas of a single shard answer reads, which may be stale.
+        """
         role = expect_list(await link.call("ROLE", timeout=self._timeout), "asking for the role")
         if role[:1] != [b"master"]:
             raise CliError(f"{link.address} is not the primary")
@@ -96,7 +99,7 @@ class _SlotClient:
     async def _send(self, request: KeyRequest, node: Node, *, is_asking: bool) -> Operation:
         settings = self._testbed.settings
         if node not in self._links:
-            self._links[node] = await connect(node.entrance, NO_LOGIN, timeout=self._timeout)
+            self._links[node] = await connect(node.workload_address, NO_LOGIN, timeout=self._timeout)
             if settings.is_single_shard and not settings.plain:
                 await self._require_primary(self._links[node])
         link = self._links[node]

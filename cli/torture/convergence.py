@@ -32,7 +32,7 @@ async def wait_for_recovery(testbed: Testbed) -> Topology:
 
 
 async def wait_until_layout_is_known(testbed: Testbed) -> None:
-    """Until then, the new layout could be lost with the node that was told. Raises CliError."""
+    """Wait until all nodes know the new layout, so that no single failure loses it. Raises CliError."""
 
     async def attempt(links: Links) -> None:
         for node in testbed.nodes:
@@ -70,6 +70,7 @@ async def read_final_lists(testbed: Testbed, final: dict[bytes, list[bytes] | No
 
 
 async def _retry(testbed: Testbed, attempt: Callable[[Links], Awaitable[Result]]) -> Result:
+    """Repeat `attempt` on fresh connections until it succeeds or the recovery timeout passes."""
     timeout = RECOVERY_TIMEOUT * max(1, testbed.settings.node_timeout_ms / 10_000)
     deadline = trio.current_time() + timeout
     while True:
@@ -85,6 +86,8 @@ async def _retry(testbed: Testbed, attempt: Callable[[Links], Awaitable[Result]]
 
 
 async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
+    """Read the topology, and raise CliError unless the cluster has fully recovered."""
+
     async def read(link: Client) -> LiveNode:
         name = testbed.by_port[link.address.port].name
         state = await read_state(link)
@@ -92,9 +95,8 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
             raise CliError(f"{name} reports that the cluster is down")
         if not is_serving(state):
             raise CliError(f"{name} has no link to its primary")
-        if testbed.settings.is_single_shard and state.get("cluster_voters_reachable") != str(
-            len(testbed.nodes)
-        ):
+        all_nodes_vote = state.get("cluster_voters_reachable") == str(len(testbed.nodes))
+        if testbed.settings.is_single_shard and not all_nodes_vote:
             raise CliError(f"{name} does not count all nodes as voters")
         if testbed.settings.self_managing and state.get("cluster_layout_state") != "ok":
             reason = state.get("cluster_layout_obstacle") or state.get("cluster_layout_step")
@@ -118,7 +120,7 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
 
 
 def _require_layout(testbed: Testbed, view: Topology) -> None:
-    """The nodes say that they have reached it. This checks their word."""
+    """Raise CliError unless the actual shards match the layout that the nodes claim to have reached."""
     replicas = [len(view.replicas_of(node.id)) for node in view.primaries if node.line.slot_bits]
     if len(replicas) != testbed.layout.shards or min(replicas) < testbed.layout.replicas:
         raise CliError(f"the shards have {replicas} replicas, but the layout is {testbed.layout}")
@@ -127,7 +129,7 @@ def _require_layout(testbed: Testbed, view: Topology) -> None:
 
 
 async def _count_expiring(link: Client) -> int:
-    """The filler keys are those with an expiry."""
+    """Count the keys with an expiry, which are the filler keys."""
     found = re.search(r"expires=(\d+)", expect_text(await link.call("INFO", "keyspace")))
     return int(found[1]) if found else 0
 

@@ -87,6 +87,7 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
 
 
 def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
+    """Prepare a fault that hits a primary and its replicas at once."""
     if not replicas:
         raise CliError(f"{primary.name} has lost its replicas to other shards")
     chosen = replicas.pop(fault.choice % len(replicas))
@@ -113,6 +114,7 @@ def _prepare_overlap(testbed: Testbed, primary: Node, replicas: list[Node], faul
 
 
 def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: Fault) -> Injection:
+    """Prepare a fault that restarts a replica empty, and slows or stalls its full sync."""
     if not replicas:
         raise CliError(f"{primary.name} has lost its replicas to other shards")
     replica = replicas[fault.choice % len(replicas)]
@@ -147,6 +149,8 @@ def _prepare_layout(testbed: Testbed, fault: Fault) -> Injection:
 
 
 def _during(change: Injection, wipe: Injection, fault: Fault) -> Injection:
+    """Combine two faults, so that a node is wiped during a change of the layout."""
+
     async def inject() -> None:
         await change.run()
         await trio.sleep(fault.choice % _CHANGE_MS / 1000)

@@ -30,7 +30,10 @@ _TRICKLE_KEYS, _TRICKLE_SECONDS = 2, 0.2
 
 
 class FullNodes:
-    """`view` is the last healthy view of the cluster. During a fault, writes go to the owners in it."""
+    """Keeps the primaries at `maxmemory` with filler keys.
+
+    `view` is the last healthy view of the cluster. During a fault, writes go to the owners in it.
+    """
 
     def __init__(self, testbed: Testbed, view: Topology, seed: int) -> None:
         self._testbed = testbed
@@ -74,7 +77,7 @@ class FullNodes:
             await link.call_many(commands)
 
     async def count_evicted(self) -> int:
-        """The keys that all processes have evicted. One that was killed counts up to the call before that."""
+        """Return the total of evicted keys. A killed process counts with its last reading."""
 
         async def read(link: Client) -> None:
             info = parse_info(expect_text(await link.call("INFO")))

@@ -99,7 +99,7 @@ class History:
 
 
 def _store_results(operation: Operation, results: list[Reply]) -> bool:
-    """Return whether there is a result of the right type for each key."""
+    """Store the results in the operation. Return whether each key has one of the right type."""
     if operation.request.is_write:
         operation.lengths = [result for result in results if isinstance(result, int)]
     else:

@@ -46,10 +46,10 @@ OVERLAPPING_FAULTS = (
 """Only durable mode promises to survive these."""
 SYNC_FAULTS = (FaultKind.SLOW_SYNC, FaultKind.STALLED_SYNC)
 """These need a dataset that does not fit into the buffers of a connection."""
-UPKEEP_FAULTS = (FaultKind.WIPE, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
+LAYOUT_FAULTS = (FaultKind.WIPE, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
 """Only a cluster that manages itself recovers from these without a command."""
 SINGLE_FAULTS = tuple(
-    kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS, *UPKEEP_FAULTS)
+    kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS, *LAYOUT_FAULTS)
 )
 MOVING_FAULTS = (FaultKind.RESHARD, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
 """These move slots between shards."""
@@ -94,7 +94,7 @@ def add_torture_command(
         metavar="LIST",
         help=f"kinds of faults (default {', '.join(SINGLE_FAULTS)}; "
         f"with --durable also {', '.join(OVERLAPPING_FAULTS)}; "
-        f"with --self-managing also {', '.join(UPKEEP_FAULTS)}; "
+        f"with --self-managing also {', '.join(LAYOUT_FAULTS)}; "
         f"with --maxmemory also {', '.join(SYNC_FAULTS)})",
     )
     add(

@@ -27,7 +27,10 @@ _LAG_SECONDS = 1.0
 
 
 async def wait_for_members(shard: Sequence[Node], seconds: float) -> None:
-    """A replica confirms no write before it is a member, which may be a second after its sync."""
+    """Wait, for at most `seconds`, until all the shard's nodes count for durable write quorums.
+
+    A replica confirms no write before it is a member, which may be a second after its sync.
+    """
     with trio.move_on_after(seconds):
         async with open_links([node.address for node in shard], NO_LOGIN) as links:
             await wait_until(links, lambda state: int(state.get("durable_members", len(shard))) >= len(shard))
@@ -118,7 +121,10 @@ def _paused(nodes: Sequence[Node]) -> Iterator[None]:
 
 @contextmanager
 def _cut_off(testbed: Testbed, primary: Node, replicas: Sequence[Node]) -> Iterator[None]:
-    """Keep the cut even after the primary has failed, because its end delivers the bytes that it held."""
+    """Block traffic from a primary to these replicas within the block.
+
+    The block must outlast the primary's failure, because healing delivers the bytes that were held.
+    """
     testbed.network.cut((primary.source_ip, replica.source_ip) for replica in replicas)
     try:
         yield

@@ -46,7 +46,7 @@ class Settings:
 
     @property
     def witnesses(self) -> int:
-        """A failover needs three voters."""
+        """The number of witnesses that brings the cluster to the three voters that a failover needs."""
         return max(3 - self.data_nodes, 0)
 
     @property

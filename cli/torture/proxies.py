@@ -83,6 +83,7 @@ class Network:
     async def _forward(
         self, source: trio.SocketStream, sink: trio.SocketStream, direction: Direction, both: trio.CancelScope
     ) -> None:
+        """Copy one direction of a connection, holding data back while it is cut or slowed."""
         while True:
             try:
                 data = await source.socket.recv(_RECEIVE_BYTES)

@@ -24,7 +24,7 @@ from shoal.cli.torture.spared_node import divert, measure
 from shoal.cli.torture.testbed import Testbed, open_testbed
 
 _STALL_PROBE_SECONDS = 0.1
-_CALM_SECONDS = 0.5
+_SETTLE_SECONDS = 0.5
 """The least time in which the clients use a recovered cluster."""
 
 
@@ -35,7 +35,10 @@ class StartError(CliError):
 async def run_round(
     settings: Settings, seed: int, directory: Path, announce: Callable[[Incident], None]
 ) -> Round:
-    """Raises StartError. Problems after the start are part of the result."""
+    """Start a cluster, inject faults under load, and check the history.
+
+    Raises StartError. Problems after the start are part of the result.
+    """
     async with AsyncExitStack() as stack:
         try:
             testbed = await stack.enter_async_context(open_testbed(settings, directory))
@@ -79,8 +82,11 @@ async def _inject_faults(
     announce: Callable[[Incident], None],
     full_nodes: FullNodes | None,
 ) -> None:
-    """Each fault starts in a recovered cluster, because no server keeps its data if all copies fail."""
-    await trio.sleep(_CALM_SECONDS)
+    """Inject the planned faults one at a time, and record each recovery.
+
+    Each fault starts in a recovered cluster, because no server keeps its data if all copies fail.
+    """
+    await trio.sleep(_SETTLE_SECONDS)
     spared = testbed.nodes[0] if result.settings.self_managing else None
     for number, planned in enumerate(plan_faults(result.settings, result.seed), 1):
         before = await wait_for_recovery(testbed)
@@ -99,7 +105,7 @@ async def _inject_faults(
                 incident.promoted = testbed.by_port[owner.address.port].name
             if full_nodes is not None:
                 full_nodes.view = after
-            await trio.sleep(_CALM_SECONDS + max(0, number * result.settings.interval - clock()))
+            await trio.sleep(_SETTLE_SECONDS + max(0, number * result.settings.interval - clock()))
         if spared is not None:
             result.footprints.append(await measure(spared, after, clock()))
 
@@ -108,6 +114,7 @@ async def _inject_faults(
 async def _counting_evictions(
     full_nodes: FullNodes | None, result: Round, fault: Fault, description: str
 ) -> AsyncIterator[None]:
+    """Record how many keys are written and evicted within the block."""
     if full_nodes is None:
         yield
         return

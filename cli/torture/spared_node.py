@@ -18,7 +18,10 @@ from shoal.cluster.slots import key_slot
 
 
 def divert(testbed: Testbed, view: Topology, fault: Fault, spared: Node) -> Fault:
-    """A fault that would kill the spared node hits another shard in use, or else becomes a pause."""
+    """Return a variant of the fault that does not kill the spared node.
+
+    A fault that would kill the spared node hits another shard in use, or else becomes a pause.
+    """
     for slot in (fault.slot, *map(key_slot, testbed.settings.tags)):
         diverted = replace(fault, slot=slot)
         if prepare(testbed, view, diverted).kills is not spared:

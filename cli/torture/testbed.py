@@ -35,7 +35,7 @@ _BAN_TIMEOUTS = 5
 class Node:
     """One node of the testbed, across restarts.
 
-    The tool connects to `address`, the workload to `entrance`, and other nodes to `announced`.
+    The tool connects to `address`, the workload to `workload_address`, and other nodes to `announced`.
     """
 
     def __init__(self, number: int, directory: Path, cleanup: ExitStack, *, is_plain: bool) -> None:
@@ -62,10 +62,10 @@ class Node:
             "--logfile": str(self.home / LOG_FILE),
             "--daemonize": "no",
         }
-        self.entrance = self.address
+        self.workload_address = self.address
         if is_plain:
-            self.entrance = Address(LOCAL_HOST, reserve_port(cleanup))
-            self.fixed_directives["--cluster-plain-port"] = str(self.entrance.port)
+            self.workload_address = Address(LOCAL_HOST, reserve_port(cleanup))
+            self.fixed_directives["--cluster-plain-port"] = str(self.workload_address.port)
 
     def set_paused(self, is_paused: bool) -> None:
         if self.process is not None:
@@ -178,6 +178,7 @@ def _self_managing_directives(settings: Settings, nodes: Sequence[Node]) -> dict
 
 
 def _prepare(node: Node, settings: Settings) -> None:
+    """Check the user's directives and the loopback address, and write the node's configuration."""
     for word in settings.directives:
         if word.lower() == "--cluster-node-timeout":
             raise CliError(f"use the option --node-timeout instead of the directive {word}")

@@ -14,10 +14,10 @@ from shoal.cli.main import main
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import encode_command
 from shoal.cli.running import parse_arguments
-from shoal.cli.shell.endpoints import read_primaries
 from shoal.cli.shell.monitor import ClusterMonitor
 from shoal.cli.shell.router import Request, Router
 from shoal.cli.shell.session import Session
+from shoal.cli.shell.slot_map import read_primaries
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import Nodes, Outcome, ask, eventually, node_id, port_of, shoal
 from tests.ports import HOST

@@ -9,7 +9,7 @@ import hiredis
 import pytest
 
 from shoal import Cluster
-from shoal.cli.local.selection import to_connect
+from shoal.cli.local.selection import select_to_connect
 from shoal.cli.supervisor.ports import reserve_port
 from tests.cli.conftest import shoal, shoal_process
 from tests.observing.tools import PATIENT
@@ -161,7 +161,7 @@ def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypat
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     try:
         shoal_process("up", "--detach", "--port", 0, "--primaries", 1, "--replicas", 1)
-        for port in reversed(to_connect().cluster.ports):  # for the second, no node is left to ask
+        for port in reversed(select_to_connect().cluster.ports):  # for the second, no node is left to ask
             assert shoal("kill", port).status == 0
             outcome = shoal("why", port)
             assert outcome.status == 1

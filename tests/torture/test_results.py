@@ -8,7 +8,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.commands.torture import read_settings
 from shoal.cli.errors import CliError
 from shoal.cli.torture.checkers import Anomaly, check
-from shoal.cli.torture.options import SINGLE_FAULTS, SYNC_FAULTS, UPKEEP_FAULTS, FaultKind
+from shoal.cli.torture.options import LAYOUT_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Evictions, Incident, Round
@@ -47,9 +47,9 @@ def test_a_durable_round_has_the_overlapping_faults_too():
     def kinds(*options):
         return {fault.kind for fault in plan_faults(settings_of("--durable", *options), 1)}
 
-    assert kinds() == set(FaultKind) - {*SYNC_FAULTS, *UPKEEP_FAULTS}
+    assert kinds() == set(FaultKind) - {*SYNC_FAULTS, *LAYOUT_FAULTS}
     assert kinds("--maxmemory", "8") == kinds() | set(SYNC_FAULTS)
-    assert kinds("--self-managing") == kinds() | set(UPKEEP_FAULTS)
+    assert kinds("--self-managing") == kinds() | set(LAYOUT_FAULTS)
 
 
 @pytest.mark.parametrize("option", ["--linearizable-reads", "--faults=kill,empty-primary"])

@@ -7,7 +7,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.torture.footprints import MEGABYTE, Footprint, find_leaks
-from shoal.cli.torture.options import UPKEEP_FAULTS, FaultKind
+from shoal.cli.torture.options import LAYOUT_FAULTS, FaultKind
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.spared_node import divert
 from tests.torture.test_planted_bugs import broken_server
@@ -71,10 +71,10 @@ def test_only_faults_that_would_kill_the_spared_node_hit_another_shard(spared, k
 
 @pytest.mark.processes
 def test_a_leaking_server_survives_wipes_and_layouts_and_fails_only_for_its_leaks(tmp_path):
-    options = f"--self-managing --plain --durable --seconds 3 --faults {','.join(UPKEEP_FAULTS)} --json"
+    options = f"--self-managing --plain --durable --seconds 3 --faults {','.join(LAYOUT_FAULTS)} --json"
     status, output = torture(tmp_path, f"{SHORT} {options} --server {broken_server(tmp_path, 'info-leaks')}")
     (result,) = json.loads(output)["rounds"]
     assert status == 1
     assert [each.partition(" by ")[0] for each in result["failures"]] == ["the spared node grew"] * 2, output
-    assert {fault["kind"] for fault in result["faults"]} == set(UPKEEP_FAULTS)
+    assert {fault["kind"] for fault in result["faults"]} == set(LAYOUT_FAULTS)
     assert len(result["spared_node"]) == 3

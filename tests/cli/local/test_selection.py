@@ -16,7 +16,7 @@ import pytest
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.errors import CliError
-from shoal.cli.local.selection import select, to_connect, to_delete
+from shoal.cli.local.selection import select, select_to_connect, select_to_delete
 from shoal.cli.local.state import LocalCluster, require_state, save_state
 from shoal.cli.local.target import apply_target_seeds
 from shoal.cli.network.addresses import Address
@@ -98,8 +98,8 @@ def test_without_a_port_no_two_commands_mean_different_servers(machine, servers,
     for word in servers.split():
         machine.add(int(word[:4]), runs="+" in word, folder="own" * ("~" in word))
     assert port_of(lambda: select().server) == managed
-    assert port_of(to_connect) == connected
-    assert port_of(lambda: to_delete(None, None)) == deleted
+    assert port_of(select_to_connect) == connected
+    assert port_of(lambda: select_to_delete(None, None)) == deleted
 
 
 def test_a_port_names_the_server_that_has_it_but_deletes_only_the_folder_of_that_port(machine):
@@ -152,7 +152,7 @@ def test_a_damaged_record_is_reported_and_hides_no_other_server(machine):
     assert "makes no sense" in shoal("down", "--delete").err
     assert "makes no sense" in shoal("ls").out
     machine.add(7100, runs=True)
-    assert port_of(to_connect) == 7100
+    assert port_of(select_to_connect) == 7100
 
 
 def test_nodes_are_found_after_all_default_folders_were_deleted(machine):
@@ -207,15 +207,15 @@ def test_a_node_is_not_stopped_while_its_folder_has_only_a_copy_of_its_aof(machi
 def test_only_shoal_up_makes_a_server_the_one_that_was_started_last(machine):
     first, second = machine.add(7000, runs=True), machine.add(7100, runs=True)
     save_state(first, require_state(first))  # as shoal restart and shoal scale do
-    assert port_of(lambda: to_delete(None, None)) is None
+    assert port_of(lambda: select_to_delete(None, None)) is None
     shutil.rmtree(second)
-    assert port_of(lambda: to_delete(None, None)) is None
+    assert port_of(lambda: select_to_delete(None, None)) is None
 
 
 def test_a_copy_beside_the_default_folder_does_not_prevent_its_deletion(machine):
     folder = machine.add(7000)
     shutil.copytree(folder, folder.with_name("7000.saved"), copy_function=shutil.copy)
-    assert to_delete(None, None).directory == folder
+    assert select_to_delete(None, None).directory == folder
 
 
 @pytest.mark.parametrize(("written", "deleted"), [((1, 2), None), ((2, 1), 7000)])
@@ -224,7 +224,7 @@ def test_a_record_of_an_earlier_release_was_started_when_it_was_written(machine,
         folder = machine.add(port)
         save_state(folder, replace(require_state(folder), started_ns=0))
         os.utime(folder / "cluster.json", (time, time))
-    assert port_of(lambda: to_delete(None, None)) == deleted
+    assert port_of(lambda: select_to_delete(None, None)) == deleted
 
 
 def test_a_reused_pid_in_the_index_is_not_signaled(machine):
@@ -265,7 +265,7 @@ def cli_goes_to_6379() -> bool:
     except CliError as refusal:
         assert "no local server runs in a default folder" in str(refusal)
         return False
-    return to_connect() is None
+    return select_to_connect() is None
 
 
 @pytest.mark.slow
@@ -320,8 +320,8 @@ def test_no_other_server_stands_in_for_the_target(machine, monkeypatch, target, 
     monkeypatch.chdir(machine.home)
     monkeypatch.setenv("SHOAL_TARGET", target)
     assert port_of(lambda: select().server) == managed
-    assert port_of(lambda: to_delete(None, None)) == managed
-    assert port_of(to_connect) == connected
+    assert port_of(lambda: select_to_delete(None, None)) == managed
+    assert port_of(select_to_connect) == connected
 
 
 def test_port_6379_does_not_stand_in_for_a_missing_target(machine, monkeypatch):

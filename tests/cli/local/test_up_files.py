@@ -11,7 +11,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values, values_of
-from shoal.cli.local.input_files import keeping_place, with_absolute_files
+from shoal.cli.local.input_files import with_absolute_files, with_pinned_location
 from shoal.cli.local.state import LOG_FILE, require_state
 from shoal.node.runtime.disk.config_files import RealFiles
 from shoal.node.server.config.command_line import load_config, parse_command_line
@@ -104,7 +104,7 @@ def test_only_the_files_that_nodes_read_start_from_the_current_folder(project, t
 )
 def test_what_follows_an_included_file(project, line, directives, expected):
     (project / "redis.conf").write_text(line)
-    values = values_of(keeping_place(["--include", "redis.conf", *directives], str(project), PLACE))
+    values = values_of(with_pinned_location(["--include", "redis.conf", *directives], str(project), PLACE))
     assert {name: values.get(name) for name in expected} == expected
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -10,11 +11,12 @@ import hiredis
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import hidden_slots
-from shoal.cluster.slot_sets import slots_of
+from shoal.cluster.slot_sets import ranges_to_bits, slots_of
 from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
 from shoal.node.dataset.database import Database
-from shoal.node.server.cluster.migration import peer_calls, protocol, valkey_outcome
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import AT_ONCE, WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_loader import delete_own_data
@@ -25,6 +27,8 @@ from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
+_FINAL_STATES = (b"success", b"failed", b"cancelled")
+_match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 ASK_EVERY_MS = 200
 KEYS_PER_DELETION = 512
 SLICE_NS = 2_000_000
@@ -201,4 +205,27 @@ class Completion:
                 return reply == protocol.reply_from(target.id, protocol.REFUSED)
             if not str(reply).startswith("ERR"):
                 raise MigrationError(str(reply))
-            return (yield from valkey_outcome.has_refused(link, record, me.id))
+            return (yield from _has_valkey_refused(link, record, me.id))
+
+
+def _has_valkey_refused(link: PeerLink, record: Handoff, source: str) -> Generator[int, None, bool]:
+    """Whether a target that does not know OUTCOME, such as Valkey, will never take the slots.
+
+    That is so if it has no such import in progress, and then still sees the source as the owner.
+    """
+    jobs = yield from peer_calls.call(link, encode_command((b"CLUSTER", b"GETSLOTMIGRATIONS")))
+    if isinstance(jobs, list):
+        ours = [job for job in jobs if isinstance(job, list) and record.name.encode() in job]
+        if not all(any(state in job for state in _FINAL_STATES) for job in ours):
+            return False
+    elif "unknown subcommand" not in str(jobs):
+        return False
+    text = yield from peer_calls.call(link, encode_command((b"CLUSTER", b"NODES")))
+    rows = map(bytes.split, text.splitlines() if isinstance(text, bytes) else ())
+    lines = {words[0]: words for words in rows if len(words) >= 8}
+    target = lines.get(link.peer.id.encode())
+    if target is None or not target[2].startswith(b"myself,master"):
+        return False
+    matches = filter(None, map(_match_range, lines.get(source.encode(), [])[8:]))
+    ranges = [(int(match[1]), int(match[2] or match[1])) for match in matches]
+    return not record.slots & ~ranges_to_bits((first, last) for first, last in ranges if first <= last)

@@ -21,8 +21,11 @@ from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.standalone import StandaloneNode
 
 
-async def usual_address(address: Address, credentials: Credentials) -> Address:
-    """Return any address but a plain port as it is, also one that fails: the command explains that."""
+async def client_port_address(address: Address, credentials: Credentials) -> Address:
+    """Translate the address of a plain port to a client port of the same cluster.
+
+    Any other address is returned unchanged, even one that fails: the command then explains that.
+    """
     try:
         async with connected(address, credentials) as link:
             info = await _read_info(link, "server")
@@ -65,6 +68,7 @@ async def _first_leading_to(
 
 
 async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> bool:
+    """Whether the address belongs to a cluster that has the node with this run ID."""
     async with connected(address, credentials) as link:
         info = await _read_info(link, "server")
     if info.get("redis_mode") != "cluster":
@@ -76,26 +80,32 @@ async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> 
 
 
 async def _is_plain_port(link: Client, info: Mapping[str, str]) -> bool:
-    """The ports tell without CONFIG GET, unless INFO is that of a primary which has no plain port itself."""
+    """Whether the connection is to a cluster's proxy.
+
+    The ports tell without CONFIG GET, unless INFO is that of a primary which has no plain port itself.
+    """
     if "shoal_version" not in info or info.get("redis_mode") != "standalone":
         return False
-    ports = _usual_ports(info).values()
+    ports = _client_ports(info).values()
     return (bool(ports) and info.get("tcp_port") not in ports) or await has_cluster_directive(link)
 
 
 async def _candidates(link: Client, info: Mapping[str, str], listener: str) -> list[Address]:
-    """That port on the given host and on the entry's own."""
+    """Return the node's client port on the host that we dialed, and on the proxy node's own address."""
     (client,) = await link.call_many([("CLIENT", "INFO")])
     own = _fields(text_of(client), " ").get("laddr", "") if isinstance(client, bytes) else ""
     found = []
     for host in (link.address.host, own.rpartition(":")[0]):
         with suppress(ValueError):
-            found.append(parse_address(f"{host}:{_usual_ports(info).get(listener)}"))
+            found.append(parse_address(f"{host}:{_client_ports(info).get(listener)}"))
     return list(dict.fromkeys(found))
 
 
 async def _replicas(address: Address, credentials: Credentials) -> list[Address]:
-    """In Shoal 0.3, INFO is that of the entry's primary. Ask last, because this waits for a primary."""
+    """List the replicas in a proxy's INFO, which in Shoal 0.3 is that of the proxy node's primary.
+
+    Try this last, because it waits for a primary.
+    """
     with suppress(CliError):
         async with connected(address, credentials) as link:
             node = StandaloneNode(address, await _read_info(link, "replication"))
@@ -103,7 +113,7 @@ async def _replicas(address: Address, credentials: Credentials) -> list[Address]
     return []
 
 
-def _usual_ports(info: Mapping[str, str]) -> dict[str, str]:
+def _client_ports(info: Mapping[str, str]) -> dict[str, str]:
     listeners = [_fields(line, ",") for name, line in info.items() if name.startswith("listener")]
     return {each.get("name", ""): each["port"] for each in listeners if "port" in each}
 

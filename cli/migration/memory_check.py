@@ -27,7 +27,7 @@ _ROOM_FOR_SAMPLES = 4 * _LARGEST_SAMPLE
 """With less, a sample could itself cause an eviction."""
 _MEASURED_ELEMENTS = 50_000
 """Measuring all elements of a huge value would block the source."""
-_SAMPLE_LIFE_MS = 3_600_000
+_SAMPLE_TTL_MS = 3_600_000
 _KIND_FIELDS = ("shoal_implementation", "valkey_version", "redis_version")
 
 
@@ -45,8 +45,11 @@ class _Load:
             self.samples[size.bit_length()][key] = size
 
 
-class Room:
-    """Call `read_limits`, then `measure` for each database of each source, then `require`."""
+class MemoryCheck:
+    """Checks that the keys to import fit within each primary's `maxmemory`.
+
+    Call `read_limits`, then `measure` for each database of each source, then `require`.
+    """
 
     def __init__(self, cluster: Cluster, *, replace: bool, may_write: bool = True) -> None:
         self._cluster = cluster
@@ -70,7 +73,10 @@ class Room:
     async def measure(
         self, source: Client, database: int, slots: int = ALL_SLOTS, *, into: int | None = None
     ) -> None:
-        """`into` is the database on the target, if it has another number there."""
+        """Add the memory that one source database will need on each primary.
+
+        `into` is the database on the target, if it has another number there.
+        """
         await source.select(database)
         await self._cluster.select(database if into is None else into)
         self._owners = self._cluster.key_owners()
@@ -93,24 +99,25 @@ class Room:
                 load.replaced += old_size
 
     async def _size_on(self, owner: str, source: Client, load: _Load) -> int:
+        """Estimate the keys' size on their future owner. Samples scale it for another kind of server."""
         target = self._cluster.connection(owner)
         memory = self._limited[owner]
         can_sample = self._may_write and memory.limit - memory.used >= _ROOM_FOR_SAMPLES
-        if not can_sample or await _kind(source) == await _kind(target):
+        if not can_sample or await _server_kind(source) == await _server_kind(target):
             return load.sizes.total()
         total = 0
         for size_class, size in load.sizes.items():
-            here = there = 0
+            source_bytes = target_bytes = 0
             for key, sample_size in load.samples[size_class].items():
-                if measured := await self._try_on(owner, source, key):
-                    here = here + sample_size
-                    there = there + measured
-            total += size * there // here if here else size
+                if measured := await self._measure_sample(owner, source, key):
+                    source_bytes = source_bytes + sample_size
+                    target_bytes = target_bytes + measured
+            total += size * target_bytes // source_bytes if source_bytes else size
         return total
 
-    async def _try_on(self, owner: str, source: Client, key: bytes) -> int:
+    async def _measure_sample(self, owner: str, source: Client, key: bytes) -> int:
         """Return the size of a key on its future owner, or 0 if that is unknown."""
-        kind, payload, life = await source.call_many([("TYPE", key), ("DUMP", key), ("PTTL", key)])
+        kind, payload, ttl = await source.call_many([("TYPE", key), ("DUMP", key), ("PTTL", key)])
         if not isinstance(payload, bytes) or kind == b"TSDB-TYPE":  # a series may name other keys
             return 0
         # The hash tag puts the sample in the slot of the key. The key's own name could belong to a client.
@@ -118,8 +125,8 @@ class Room:
         target = self._cluster.key_connection(owner)
         if self._owners[key_slot(name)][0] != owner or await target.call_many([("MULTI",)]) != [b"OK"]:
             return 0
-        life_ms = _SAMPLE_LIFE_MS if isinstance(life, int) and life >= 0 else 0  # an expiry takes room too
-        commands = [("RESTORE", name, life_ms, payload), _usage(name), ("DEL", name), ("EXEC",)]
+        ttl_ms = _SAMPLE_TTL_MS if isinstance(ttl, int) and ttl >= 0 else 0  # an expiry takes room too
+        commands = [("RESTORE", name, ttl_ms, payload), _usage(name), ("DEL", name), ("EXEC",)]
         match (await target.call_many(commands))[-1]:
             case [b"OK", int() as size, 1]:
                 return size - (len(name) - len(key))
@@ -145,7 +152,10 @@ class Room:
 
 
 def _usage(key: bytes) -> Command:
-    """By default, Redis judges a collection by five elements, which can be wrong by a factor of hundreds."""
+    """Build a MEMORY USAGE command with many samples.
+
+    By default, Redis judges a collection by five elements, which can be wrong by a factor of hundreds.
+    """
     return ("MEMORY", "USAGE", key, "SAMPLES", _MEASURED_ELEMENTS)
 
 
@@ -154,6 +164,6 @@ async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:
     return [expect_integer(reply or 0, f"measuring a key on {node.address}") for reply in replies]
 
 
-async def _kind(node: Client) -> list[str | None]:
+async def _server_kind(node: Client) -> list[str | None]:
     info = await read_info(node, "server")
     return [info.get(name) for name in _KIND_FIELDS]
