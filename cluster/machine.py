@@ -151,6 +151,10 @@ class ClusterMachine:
         return shard_data.current(self._context)
 
     @property
+    def crash_looping_nodes(self) -> list[str]:
+        return fast_failover.crash_looping_nodes(self._context)
+
+    @property
     def has_shard_data(self) -> bool:
         """Whether the dataset belongs to this node's shard. A new replica's does not until it has synced."""
         return self._context.has_shard_data

@@ -1,4 +1,4 @@
-"""Problems with a node's disk, memory or clock."""
+"""Problems with a node's process, disk, memory or clock."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from statistics import median_high
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.survey import Survey
 from shoal.cli.observe.wording import duration, size
+from shoal.cli.topology.conditions import CRASH_LOOP, crash_looping
 from shoal.cluster.state.history import Kind, Tag
 
 CLOCK_TOLERANCE_SECONDS = 5
@@ -52,6 +53,16 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
             or "failed-nodes-conf" in reading.conditions
         )
         yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
+
+
+def crash_loops(survey: Survey) -> Iterator[Finding]:
+    """Report the nodes that keep restarting, whether or not they are up right now."""
+    for node_id in sorted(crash_looping(survey.states) & survey.members.keys()):
+        member = survey.members[node_id]
+        summary = CRASH_LOOP.summary(member)
+        yield Finding(
+            CRASH_LOOP.code, summary, [], CRASH_LOOP.remedy, [node_id], can_stop_cluster=bool(member.slots)
+        )
 
 
 def full_memory(survey: Survey) -> Iterator[Finding]:

@@ -25,6 +25,7 @@ _NO_QUORUM = frozenset({"catching-up", "no-contact", "data-in-doubt", "uncovered
 _SYMPTOMS = {
     **dict.fromkeys(_NO_LEADER, _DEGRADED | {"durable-waiting", "durable-no-replicas"}),
     "durable-no-replicas": _DEGRADED,
+    "crash-loop": _DEGRADED | {"no-replica", "not-serving", "no-contact", "stalled-replica"},
     "empty-primary": _DEGRADED | _NO_LEADER,
     "majority-lost": _DEGRADED | _NO_LEADER | _NO_QUORUM | {"durable-no-replicas"},
 }
@@ -86,7 +87,7 @@ def _explains(survey: Survey, root: Finding, finding: Finding) -> bool:
 
 def _prefer_restart(survey: Survey, finding: Finding) -> Finding:
     """Advise restarting a dead node of `shoal up`, which loses nothing, instead of abandoning it."""
-    if finding.cause in _SYMPTOMS or finding.cause == "node-down":
+    if finding.cause in {*_SYMPTOMS, "node-down"} - {"crash-loop"}:
         for node in finding.nodes:
             member = survey.members.get(node)
             if member is not None and member.is_local and has_exited(survey, member) and not member.stranger:

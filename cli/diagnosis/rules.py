@@ -13,6 +13,7 @@ from shoal.cli.observe.survey import Survey
 # Causes come before their consequences.
 _RULES = (
     hosts.disk_errors,
+    hosts.crash_loops,
     reachability.wrong_addresses,
     reachability.broken_bus_links,
     failover.lost_majority,

@@ -24,9 +24,9 @@ class Condition(NamedTuple):
     stops: str
     message: str
     remedy: str
-    nodes: frozenset[str]
-    slots: int
-    command: str
+    nodes: frozenset[str] = frozenset()
+    slots: int = 0
+    command: str = ""
 
     @property
     def stops_clients(self) -> bool:
@@ -42,6 +42,15 @@ class Condition(NamedTuple):
         return f"{node} {states.get(self.stops, 'is not in full service')}: {self.message}."
 
 
+CRASH_LOOP = Condition(
+    "crash-loop",
+    "some",
+    "it keeps exiting and restarting",
+    "Read its log for the cause, such as a full disk, or the kernel's log for a lack of memory.",
+)
+"""The condition of a node in `crash_looping`, which only its peers can observe."""
+
+
 def conditions_in(fields: Mapping[str, str]) -> dict[str, Condition]:
     """Return a node's conditions by code, causes first."""
     rows = list(_reported_rows(fields))
@@ -54,6 +63,11 @@ def subjects_of(fields: Mapping[str, str], code: str) -> frozenset[str]:
     """Return the IDs of the nodes that a condition is about. There are none unless it is active."""
     condition = conditions_in(fields).get(code)
     return condition.nodes if condition else frozenset()
+
+
+def crash_looping(states: States) -> set[str]:
+    """Return the IDs of the nodes that keep restarting, according to any of their peers."""
+    return {node for fields in states.values() for node in subjects_of(fields, "crash-loop")}
 
 
 def has_structured_conditions(fields: Mapping[str, str]) -> bool:

@@ -13,7 +13,7 @@ import trio
 from shoal.cli.console.output import Json
 from shoal.cli.errors import CliError
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.conditions import Condition, States, conditions_in
+from shoal.cli.topology.conditions import CRASH_LOOP, Condition, States, conditions_in, crash_looping
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.readiness import read_state
@@ -51,9 +51,12 @@ async def read_states(cluster: Cluster) -> States:
 def find_outages(view: Topology, states: States) -> list[Outage]:
     """Return the first condition that stops each owner of slots."""
     outages = []
+    restarting = crash_looping(states)
     for node in view.primaries:
         conditions = conditions_in(states.get(node.id, node.state)).values()
         stopping = [condition for condition in conditions if condition.is_outage]
+        if node.id in restarting:
+            stopping.insert(0, CRASH_LOOP)
         if node.line.ranges and stopping:
             outages.append(Outage(node, stopping[0]))
     return outages

@@ -30,6 +30,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import election
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.membership import failure_detection, gossip
+from shoal.cluster.membership.links import MIN_STABLE_UPTIME_MS
 from shoal.cluster.state.context import Context, name_of
 from shoal.cluster.state.view import Node
 
@@ -99,6 +100,13 @@ def _is_in_crash_loop(context: Context, node: Node) -> bool:
     """Whether the node has kept exiting for a node timeout, up to its latest exit or its return from that."""
     duration_ms = (node.refused_ms or node.returned_ms) - node.first_exit_ms
     return node.exits >= CRASH_LOOP_EXITS and duration_ms >= context.settings.node_timeout_ms
+
+
+def crash_looping_nodes(context: Context) -> list[str]:
+    """Return the IDs of the peers in a crash loop, until they have stayed up or down for long enough."""
+    since_ms = context.now_ms - max(context.settings.node_timeout_ms, MIN_STABLE_UPTIME_MS)
+    restarted = (node for node in context.view.others() if node.returned_ms > since_ms)
+    return sorted(node.id for node in restarted if _is_in_crash_loop(context, node))
 
 
 def _can_replace(context: FailoverContext, primary: Node) -> bool:

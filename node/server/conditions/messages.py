@@ -233,6 +233,12 @@ def stray_keys(server: ServerParts) -> str:
 # Failover
 
 
+def crash_loop(server: ServerParts) -> str:
+    """Report the peers that keep restarting. They cannot tell themselves, and look healthy while they run."""
+    names = ", ".join(subjects.crash_looping_peers(server))
+    return names and f"sees a crash loop of {names}"
+
+
 @in_cluster
 def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
     return "" if cluster.machine.reaches_keepers else "reaches no quorum of the cluster record's keepers"

@@ -28,6 +28,10 @@ def stalled_replicas(server: ServerParts) -> list[str]:
     return [node_id for node_id in sorted(stalled) if not nodes[node_id].fail]
 
 
+def crash_looping_peers(server: ServerParts) -> list[str]:
+    return server.cluster.machine.crash_looping_nodes if server.cluster is not None else []
+
+
 def stray_slots(server: ServerParts) -> int:
     return bits_of(find_stray_slots(server))
 

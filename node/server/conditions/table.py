@@ -116,6 +116,9 @@ CONDITIONS = (
     Condition(
         "no-record-quorum", Stops.BACKGROUND, messages.no_record_quorum, _START_NODES,
         nodes=subjects.unreachable_keepers),
+    Condition(
+        "crash-loop", Stops.BACKGROUND, messages.crash_loop, "Read that node's log.",
+        nodes=subjects.crash_looping_peers),
     Condition("replica-empty", Stops.BACKGROUND, messages.replica_empty, _START_SHARD),
     Condition(
         "replica-too-old", Stops.BACKGROUND, messages.replica_too_old,

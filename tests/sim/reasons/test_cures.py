@@ -26,8 +26,9 @@ from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.nodes.gray_faults import hang_disk
+from tests.sim.nodes.gray_faults import crash_in_a_loop, hang_disk
 from tests.sim.nodes.node import PORT
+from tests.sim.nodes.tool import run_tool
 from tests.sim.reasons.asking import run_remedy, why
 from tests.sim.reasons.test_rollouts import filled, replicas
 
@@ -359,6 +360,17 @@ def lost_keepers():
     yield fleet, node
     for other in others:
         fleet.restart(other)
+
+
+@provokes("crash-loop", advice="Read its log")
+def primary_without_a_replica_that_keeps_crashing():
+    cluster, node = start(0, cluster_node_timeout=8000)
+    repair = crash_in_a_loop(cluster.nodes[1], up_ms=4500, down_ms=300)
+    yield cluster, node
+    cluster.run_until(lambda: not cluster.nodes[1].is_alive, "it crashes again")
+    cluster.run(1000)
+    repair()
+    assert [each["cause"] for each in run_tool(cluster, "check")[1]["outages"]] == ["crash-loop"]
 
 
 @provokes("replica-empty", advice="loses all keys of slots 0-")
