@@ -3,7 +3,7 @@
 Start with machine.py, or with the failover transcript in docs/internals/cluster.md.
 
 - The interface: machine, events, effects, settings. packets.py and admin.py pass a packet or a CLUSTER
-  subcommand to the rules. ticks.py runs the periodic ones, and rest.py says when ticks may be rare.
+  subcommand to the rules. ticks.py runs the periodic ones, and quiescence.py lets ticks be rare.
 - The protocols, from the top: `layout`, `sentinel`, `replacement`, `failover`, `durable`, `slot_owners`,
   `membership`, `voters`, `health`. Each imports only later ones.
 - What they share: quorum counts majorities, and exchange sends statuses.

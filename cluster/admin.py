@@ -59,7 +59,7 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
         text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
-    if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # the ways on without a majority
+    if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # these override a lost quorum
         context.keeper_change.is_forced = True
     if request == _TAKEOVER:
         context.takeover_ms = context.now_ms
@@ -67,7 +67,7 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
 
 
 def _execute(context: MachineContext, request: AdminRequest) -> str:
-    if context.view.spares_replicas and isinstance(request, AddSlots | DelSlots | SetSlot):
+    if context.view.refuses_psync and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(RESTARTED_EMPTY)
     match request:
         case SetSlotMigrating() | SetSlotImporting() | SetSlotStable() | SetSlotNode():
@@ -174,7 +174,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     join.reset(context, hard=hard)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
-    me.migrate_to = view.awaiting_failover = view.spares_replicas = False
+    me.migrate_to = view.awaiting_failover = view.refuses_psync = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
         view.rename(me, context.random_id())

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.health import Health, ReplicaLink
-from shoal.cluster.state.markers import Keeping, Marker
+from shoal.cluster.state.markers import Marker, Persistence
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 class Tick:
     """Time has passed. Due at `machine.next_deadline()`, harmless at any other time."""
 
-    is_resting: bool = False
-    """Whether the driver is going to pass `is_resting` to `next_deadline`."""
+    is_quiescent: bool = False
+    """Whether the driver is going to pass `is_quiescent` to `next_deadline`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class ReplicationProgress(NamedTuple):
     marker: Marker | None = None
     may_take_over_early: bool = True
     """False if this replica is shutting down, or has discarded writes that it received."""
-    keeping: Keeping = Keeping.MEMORY
+    persistence: Persistence = Persistence.MEMORY
     noted_marker: Marker | None = None
     """If the AOF has lost nothing since this node last ran: a marker that it must reach."""
     has_current_files: bool = False
@@ -99,7 +99,10 @@ class ReplicationProgress(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HealthChanged:
-    """`why_not_serving` is set if a fault of this node would stop writes while it is a primary."""
+    """This node's health has changed.
+
+    `why_not_serving` is set if a fault of this node would stop writes while it is a primary.
+    """
 
     health: Health = Health.OK
     why_not_serving: str = ""

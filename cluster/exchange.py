@@ -35,7 +35,7 @@ def retry_ms(context: Context) -> int:
     return max(REPEAT_MS, scaled_ms)
 
 
-def tell(
+def send_status(
     context: Context,
     node: Node,
     module: int,
@@ -43,20 +43,23 @@ def tell(
     kind: int = REPORT,
     *,
     every_ms: float = inf,
-    news: object = None,
+    change_key: object = None,
 ) -> bool:
-    """Send a status if it is due, and return whether it was. With `news`, only its changes count."""
-    link, news = node.link, status if news is None else news
+    """Send a status if it has changed or `every_ms` has passed. Return whether it was due.
+
+    If `change_key` is given, it is compared instead of the status.
+    """
+    link, change_key = node.link, status if change_key is None else change_key
     if link is None or not link.connected or node.handshake:
         return False
-    told, told_ms = link.told.get(module, (None, 0))
-    if told == news and context.now_ms < told_ms + every_ms:
+    sent, sent_ms = link.sent_statuses.get(module, (None, 0))
+    if sent == change_key and context.now_ms < sent_ms + every_ms:
         return False
-    link.told[module] = news, context.now_ms
+    link.sent_statuses[module] = change_key, context.now_ms
     context.send(link, Module(context.header(), module, kind, status.encode()))
     return True
 
 
-def last_told(node: Node, module: int) -> object:
-    """The latest news on our present link to `node`, or None."""
-    return node.link.told.get(module, (None, 0))[0] if node.link is not None else None
+def last_sent(node: Node, module: int) -> object:
+    """Return the status or change key that we last sent on our current link to `node`, or None."""
+    return node.link.sent_statuses.get(module, (None, 0))[0] if node.link is not None else None

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from random import Random
 
-from shoal.cluster import admin, packets, rest
+from shoal.cluster import admin, packets, quiescence
 from shoal.cluster.bus.messages import Header, Publish
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import AnswerAdmin, Effect, Level, TopologyChanged
@@ -166,7 +166,7 @@ class ClusterMachine:
 
     @property
     def has_data_of_another_shard(self) -> bool:
-        """Whether that is certain, and not only guessed from the keys."""
+        """Whether the dataset is known not to be this shard's. A guess from the keys does not count."""
         context = self._context
         return context.view.awaits_copy or (bool(context.data_shard) and not context.has_shard_data)
 
@@ -176,13 +176,13 @@ class ClusterMachine:
         return self._context.newcomer.obstacle
 
     @property
-    def founding_obstacle(self) -> str:
+    def bootstrap_obstacle(self) -> str:
         """Why this node with `cluster-seeds` is not in a cluster yet, if anything is in the way."""
         return self._context.discovery.obstacle
 
     @property
     def rollout_obstacle(self) -> str:
-        """Why no other node should be stopped yet, as far as this one answers for that."""
+        """Why a rolling update must wait for this node, or an empty string."""
         return readiness.why_not_ready(self._context)
 
     @property
@@ -190,7 +190,7 @@ class ClusterMachine:
         return rejoin.is_forgotten(self._context)
 
     @property
-    def stays_aside(self) -> bool:
+    def is_excluded_from_discovery(self) -> bool:
         """Whether this node neither bootstraps nor joins a cluster by itself."""
         return bool(discovery.why_excluded(self._context))
 
@@ -285,18 +285,18 @@ class ClusterMachine:
         return outdated_handoffs.may_take_epoch(self._context, handoff)
 
     @property
-    def is_calm(self) -> bool:
-        """Whether all is well, so that the driver may rest (see rest.py)."""
-        return rest.is_calm(self._context)
+    def is_quiescent(self) -> bool:
+        """Whether no rule has periodic work, so that the driver may tick less often (see quiescence.py)."""
+        return quiescence.is_quiescent(self._context)
 
     @property
     def has_own_work(self) -> bool:
-        """Whether a rest must end at once. Unlike `is_calm`, this examines no other node."""
-        return rest.has_own_work(self._context)
+        """Whether this node is in the middle of a protocol. Unlike `is_quiescent`, this scans no other node."""
+        return quiescence.has_own_work(self._context)
 
-    def next_deadline(self, *, is_resting: bool = False) -> int:
+    def next_deadline(self, *, is_quiescent: bool = False) -> int:
         """When the next `Tick` is due. This scans all nodes."""
-        return self._ticker.next_deadline(is_resting=is_resting)
+        return self._ticker.next_deadline(is_quiescent=is_quiescent)
 
     def timer_deadline(self) -> float:
         """The only deadline that a step can bring forward. This is cheap."""
@@ -343,7 +343,10 @@ class ClusterMachine:
         return context.finish()
 
     def _set_slot(self, request: SetSlot) -> list[Effect]:
-        """Resharding sends five of these per slot. Only a change of owner can trigger other rules."""
+        """Execute SETSLOT on a primary, skipping the other rules if possible.
+
+        Resharding sends five of these per slot. Only a change of owner can trigger other rules.
+        """
         context, owners = self._context, self._context.view.slot_owner
         owner = owners[request.slot]
         reply = admin.handle(context, request)
@@ -387,6 +390,7 @@ class ClusterMachine:
             context.emit(TopologyChanged())
 
     def _start(self) -> None:
+        """Run the startup rules, before the first event."""
         context = self._context
         self._started = True
         if self._fresh:
@@ -464,7 +468,7 @@ def _record_progress(context: MachineContext, event: ReplicationProgress) -> Non
     node ranks first and wins, and the others discard their copies of the data.
     The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
     """
-    terms.record_marker(context, event.marker, event.keeping, event.noted_marker)
+    terms.record_marker(context, event.marker, event.persistence, event.noted_marker)
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
@@ -531,6 +535,7 @@ def _on_settings_changed(context: Context) -> None:
 
 
 def _apply_settings(context: Context) -> None:
+    """Copy the directives into our own entry of the view, and into durable mode."""
     me, settings = context.myself, context.settings
     me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
     me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name

@@ -43,6 +43,7 @@ _OPEN_TO_STRANGERS = (invitations.MODULE_ID, discovery.MODULE_ID, spec.MODULE_ID
 
 
 def receive(context: MachineContext, event: MessageReceived) -> None:
+    """Handle one packet from the cluster bus."""
     message = event.message
     kind = message_type(message)
     if kind is not None:
@@ -68,7 +69,10 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
 def _on_introduction(
     context: MachineContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
-    """The two nodes need not know each other, and this link need not be the sender's usual one."""
+    """Handle a message of discovery, or an invitation.
+
+    The two nodes need not know each other, and this link need not be the sender's usual one.
+    """
     if message.module == discovery.MODULE_ID:
         join.receive_hello(context, event, message, header, link)
     elif message.module == spec.MODULE_ID:
@@ -92,6 +96,7 @@ def _receive_light(context: Context, event: MessageReceived, link: Link) -> None
 def _on_other(
     context: MachineContext, event: MessageReceived, header: Header, link: Link, sender: Node
 ) -> None:
+    """Pass any packet but a PING, PONG or MEET from a known node to its rule."""
     match event.message:
         case Fail(_, node_id):
             failure_detection.receive_fail(context, sender, node_id)

@@ -52,7 +52,10 @@ def level(sizes: Sequence[int], total: int) -> list[int]:
 
 
 def plan_moves(slots: Mapping[str, Sequence[int]], surplus: Mapping[str, int]) -> list[Move]:
-    """The largest deficit is filled from the largest surplus, lowest slots first."""
+    """Plan the moves that bring each node's surplus of slots to zero.
+
+    The largest deficit is filled from the largest surplus, lowest slots first.
+    """
     left = dict(surplus)
     order = deque(sorted(left, key=left.__getitem__))
     spare = {node: deque(sorted(slots[node])) for node in slots}

@@ -94,7 +94,7 @@ def _owned_ranges(view: ClusterView) -> list[tuple[int, int, Node]]:
 
 
 def _replicas_of(primary: Node) -> list[Node]:
-    """By id, so that all nodes give the same reply, and clients can compare their views."""
+    """Return a primary's replicas by ID, so that all nodes give the same reply for clients to compare."""
     return sorted(primary.replicas, key=attrgetter("id"))
 
 

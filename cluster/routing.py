@@ -145,7 +145,10 @@ def route(
 
 
 def _route_home(slot: int, request: Request, view: ClusterView, settings: RoutingSettings) -> Decision:
-    """A whole database is never on two shards. It must stay empty while its home slot is open."""
+    """Route a command in a whole database by its home slot.
+
+    A whole database is never on two shards. It must stay empty while its home slot is open.
+    """
     owner = view.slot_owner[slot]
     if owner is None:
         return Refusal.UNBOUND
@@ -217,7 +220,7 @@ def _refusal_when_down(request: Request, settings: RoutingSettings) -> Refusal |
 
 
 def _replica_may_serve(request: Request, owner: Node, view: ClusterView) -> bool:
-    """A replica serves reads of its primary's slots to READONLY clients."""
+    """Whether this replica may serve the request: a READONLY client's read of its primary's slots."""
     myself = view.myself
     return (
         (request.readonly or request.is_shard_pubsub)

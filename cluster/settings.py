@@ -17,7 +17,7 @@ IF_GONE = (
 MAX_BUSY_SECONDS = 30.0
 DEFAULT_VALIDITY_FACTOR = 10
 MAX_LAYOUT_NODES = 250
-"""The plan of a founding names them all, and must fit in a packet from an unknown peer."""
+"""A bootstrap plan names all nodes, and must fit in a packet from an unknown peer."""
 
 
 class Layout(NamedTuple):
@@ -100,7 +100,7 @@ class ClusterSettings:
 
     @property
     def keeps_layout(self) -> bool:
-        """Whether this node takes part in keeping the cluster's layout."""
+        """Whether this node runs the layout controller."""
         return self.layout is not None
 
     @property

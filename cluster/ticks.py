@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
-from shoal.cluster import rest
+from shoal.cluster import quiescence
 from shoal.cluster.durable import terms
 from shoal.cluster.events import (
     Tick,
@@ -36,10 +36,10 @@ class Ticker:
         self._last_sweep_ms = 0
         self._last_random_ping_ms = 0
 
-    def next_deadline(self, *, is_resting: bool) -> int:
-        """When the next `Tick` is due. This is at most `rest.longest_pause_ms` away, or else `CRON_MS`."""
+    def next_deadline(self, *, is_quiescent: bool) -> int:
+        """When the next `Tick` is due. This is at most `quiescence.max_tick_interval_ms` away, or else `CRON_MS`."""
         context = self._context
-        sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_resting)
+        sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_quiescent)
         due = max(self.last_cron_ms + CRON_MS, min(sweep_ms, self._random_ping_due_ms()))
         for node in context.view.nodes.values():
             if node.ping_sent_ms and (suspect_ms := failure_detection.suspect_at_ms(context, node)):
@@ -55,19 +55,19 @@ class Ticker:
         due = min(election.deadline_ms(context), context.manual.until_ms or inf)
         if context.announcement.is_pending:
             due = min(due, gossip.announcement_due_ms(context))
-        if rest.has_own_work(context):
+        if quiescence.has_own_work(context):
             due = min(due, self.last_cron_ms + CRON_MS)
         return due
 
     def _random_ping_due_ms(self) -> int:
         if pong_times.are_used(self._context.view):
             # The times must spread within half of even a short node timeout.
-            return self._last_random_ping_ms + rest.longest_pause_ms(self._context)
+            return self._last_random_ping_ms + quiescence.max_tick_interval_ms(self._context)
         return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
 
-    def _sweep_interval_ms(self, is_resting: bool) -> int:
-        longest_ms = rest.longest_pause_ms(self._context)
-        if is_resting:
+    def _sweep_interval_ms(self, is_quiescent: bool) -> int:
+        longest_ms = quiescence.max_tick_interval_ms(self._context)
+        if is_quiescent:
             return longest_ms
         return min(longest_ms, SWEEP_MS_PER_NODE * len(self._context.view.nodes))
 
@@ -82,8 +82,8 @@ class Ticker:
         if context.now_ms >= self._random_ping_due_ms():
             self._last_random_ping_ms = context.now_ms
             gossip.ping_random_node(context)
-        interval_ms = self._sweep_interval_ms(tick.is_resting)
-        if tick.is_resting or context.now_ms - self._last_sweep_ms >= interval_ms:
+        interval_ms = self._sweep_interval_ms(tick.is_quiescent)
+        if tick.is_quiescent or context.now_ms - self._last_sweep_ms >= interval_ms:
             self._sweep(interval_ms)
         links.connect_missing(context)
         handoffs.ping_uninformed(context)

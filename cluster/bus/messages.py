@@ -187,7 +187,10 @@ class Publish:
 
 
 def is_light_publish(message: Message) -> bool:
-    """Such a message says nothing about the cluster. So it triggers no rule."""
+    """Whether this is a Pub/Sub message with a light header.
+
+    Such a message says nothing about the cluster. So it triggers no rule.
+    """
     return type(message) is Publish and message.header is None
 
 

@@ -14,18 +14,21 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.markers import Keeping, Marker, SavedPosition
+from shoal.cluster.state.markers import Marker, Persistence, SavedPosition
 from shoal.cluster.state.term_state import TermState
 
 REFRESH_MS = 1000
 """How far the saved position may trail the AOF. It exposes an AOF that was replaced by an older one."""
 
 
-def restore(context: Context, state: TermState, keeping: Keeping, noted: Marker | None) -> None:
-    """At startup. A position that describes the AOF says nothing about a snapshot."""
+def restore(context: Context, state: TermState, persistence: Persistence, noted: Marker | None) -> None:
+    """At startup: mark this node complete if its files reach the position in nodes.conf or the boot note.
+
+    A position that describes the AOF says nothing about a snapshot.
+    """
     saved = context.view.saved_position
     positions = [each.position for each in (saved, noted) if each is not None]
-    is_vouched_for = (saved is not None and saved.keeping in (Keeping.SHUTDOWN, keeping)) or (
+    is_vouched_for = (saved is not None and saved.persistence in (Persistence.SHUTDOWN, persistence)) or (
         noted is not None and noted.shard == state.shard
     )
     if is_vouched_for and state.position >= max(positions):
@@ -36,13 +39,21 @@ def restore(context: Context, state: TermState, keeping: Keeping, noted: Marker 
 
 
 def save(context: Context, state: TermState) -> None:
-    """Keep the position in nodes.conf true. Runs after every event."""
+    """Write, refresh or remove the position in nodes.conf. Runs after every event."""
     saved, wanted = context.view.saved_position, None
-    if state.keeping in (Keeping.AOF, Keeping.SHUTDOWN) and state.is_complete and state.marker is not None:
-        wanted = SavedPosition(state.keeping, state.position)
+    if (
+        state.persistence in (Persistence.AOF, Persistence.SHUTDOWN)
+        and state.is_complete
+        and state.marker is not None
+    ):
+        wanted = SavedPosition(state.persistence, state.position)
     if wanted == saved:
         return
-    is_refresh = saved is not None and wanted is not None and saved.keeping is wanted.keeping is Keeping.AOF
+    is_refresh = (
+        saved is not None
+        and wanted is not None
+        and saved.persistence is wanted.persistence is Persistence.AOF
+    )
     if not is_refresh or context.now_ms >= state.position_saved_ms + REFRESH_MS:
         context.view.saved_position, state.position_saved_ms = wanted, context.now_ms
         context.persist(fsync=not is_refresh)

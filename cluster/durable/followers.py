@@ -26,11 +26,15 @@ LACKS_DIRECTIVE = "the shard is in durable mode, and this node lacks cluster-dur
 
 
 def begin(context: Context) -> None:
+    """Enter durable mode as a follower."""
     context.terms = TermState(context.myself.shard_id, context.marker, has_directive=False)
 
 
 def begin_if_durable(context: Context, sender: Node, status: Status) -> None:
-    """On a node outside the mode. While the mode is being turned on, only the primary's word counts."""
+    """Become a follower if this status shows that our shard is durable.
+
+    While the mode is being turned on, only the primary's status counts.
+    """
     primary = context.myself.primary
     if primary is None or status.shard != context.myself.shard_id or not status.has_directive:
         return
@@ -63,7 +67,10 @@ def _lacks_directive(context: Context, state: TermState, node: Node) -> bool:
 
 
 def _has_left(context: Context, state: TermState, node: Node) -> bool:
-    """Other servers do not say so. They keep sending packets, but no status."""
+    """Whether `node` has left durable mode.
+
+    Other servers do not say so. They keep sending packets, but no status.
+    """
     timeout_ms, heard_ms = context.settings.node_timeout_ms, node.data_received_ms
     since_ms, last_ms = state.quiet.get(node.id, (0, 0))
     if not since_ms or heard_ms > last_ms + 2 * timeout_ms:
@@ -82,6 +89,7 @@ def leave(context: Context) -> None:
 
 
 def report_mode_off(context: Context, node: Node) -> None:
+    """Tell `node` that this one is not in durable mode."""
     nodes = frozenset([context.myself.id])
     status = Status(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
-    exchange.tell(context, node, MODULE_ID, status, every_ms=0)
+    exchange.send_status(context, node, MODULE_ID, status, every_ms=0)

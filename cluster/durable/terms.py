@@ -27,7 +27,7 @@ from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Keeping, Marker, Term
+from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Marker, Persistence, Term
 from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
@@ -36,7 +36,7 @@ from shoal.cluster.voters import keepers
 
 QUESTIONS_PER_RETRY = 5
 """A shard that waits is polled this much faster than `exchange.retry_ms`, so at most every 200 ms."""
-MINIMUM_PATIENCE_MS = 1000
+MIN_PROPOSAL_TIMEOUT_MS = 1000
 LOG_AFTER_MS = 2000
 
 
@@ -44,7 +44,10 @@ LOG_AFTER_MS = 2000
 
 
 def apply_setting(context: Context) -> None:
-    """A primary that is already running when the mode is turned on has all of its shard's writes."""
+    """Enter or leave durable mode, as `cluster-durable-replicas` says.
+
+    A primary that is already running when the mode is turned on has all of its shard's writes.
+    """
     state, has_directive = context.terms, bool(context.settings.durable_replicas)
     if state is not None:
         had_directive, state.has_directive = state.has_directive, has_directive
@@ -52,25 +55,31 @@ def apply_setting(context: Context) -> None:
             followers.leave(context)
     elif has_directive:
         context.terms = TermState(context.myself.shard_id, context.marker)
-        if context.myself.is_primary and not context.view.spares_replicas:
+        if context.myself.is_primary and not context.view.refuses_psync:
             context.terms.complete_at = NO_POSITION
     elif context.view.promised_term != NO_TERM:
         followers.begin(context)
 
 
-def record_marker(context: Context, marker: Marker | None, keeping: Keeping, noted: Marker | None) -> None:
-    """A full sync can move the dataset backwards. It is then incomplete until it has caught up again."""
+def record_marker(
+    context: Context, marker: Marker | None, persistence: Persistence, noted: Marker | None
+) -> None:
+    """Record the dataset's last marker, and how it is persisted.
+
+    A full sync can move the dataset backwards. It is then incomplete until it has caught up again.
+    """
     context.marker, state = marker, context.terms
     if state is not None:
         if state.is_complete and state.marker is not None:
             state.complete_at = state.position
         state.dataset_marker = marker
-        if state.keeping is None:
-            completeness.restore(context, state, keeping, noted)
-        state.keeping = keeping
+        if state.persistence is None:
+            completeness.restore(context, state, persistence, noted)
+        state.persistence = persistence
 
 
 def receive(context: SlotContext, sender: Node, message: Module) -> None:
+    """Handle a peer's status, and reply with ours if it asks."""
     try:
         status = Status.decode(message.payload)
     except ValueError:
@@ -93,6 +102,7 @@ def receive(context: SlotContext, sender: Node, message: Module) -> None:
 
 
 def _record_status(context: SlotContext, state: TermState, sender: Node, status: Status) -> None:
+    """Store a status from our shard, and promise the sender's term if it may lead."""
     state.statuses[sender.id] = status
     state.have_left.discard(sender.id)
     state.quiet.pop(sender.id, None)
@@ -110,15 +120,18 @@ def _record_status(context: SlotContext, state: TermState, sender: Node, status:
 
 
 def advance(context: SlotContext, state: TermState) -> None:
-    """Runs after every event, after the election."""
+    """Try to win a term if we are a primary, then save and announce our state.
+
+    Runs after every event, after the election.
+    """
     me = context.myself
     if not state.has_directive and (me.shard_id != state.shard or followers.may_leave(context, state)):
         context.log(Level.NOTICE, "Durable mode has ended for this node.")
         followers.leave(context)
         return
     if me.shard_id != state.shard:
-        keeping, state = state.keeping, TermState(me.shard_id, state.dataset_marker)
-        context.terms, context.view.promised_term, state.keeping = state, NO_TERM, keeping
+        persistence, state = state.persistence, TermState(me.shard_id, state.dataset_marker)
+        context.terms, context.view.promised_term, state.persistence = state, NO_TERM, persistence
     if context.topology_changed or not state.nodes:
         update_nodes(context, state)
     if state.marker is None:
@@ -142,7 +155,10 @@ def advance(context: SlotContext, state: TermState) -> None:
 
 
 def update_nodes(context: Context, state: TermState) -> None:
-    """The save is durable, because a node that restarts without data must know whom to ask."""
+    """Recompute which nodes belong to the shard, and which are retired.
+
+    The save is durable, because a node that restarts without data must know whom to ask.
+    """
     view, shard = context.view, Shard.of(context.view, context.myself).nodes
     retired = frozenset(node.id for node in shard if _is_retired(view, state, node))
     nodes = frozenset(node.id for node in shard) - retired
@@ -169,7 +185,10 @@ def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
 
 
 def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
-    """A node is in the shard if we or a reachable node think so. We may not have heard of a new one yet."""
+    """Return the IDs of the shard's nodes.
+
+    A node is in the shard if we or a reachable node think so. We may not have heard of a new one yet.
+    """
     return state.nodes.union(
         *(status.nodes for node, status in state.statuses.items() if _is_reachable(view, node))
     )
@@ -183,30 +202,40 @@ def _is_reachable(view: ClusterView, node_id: str) -> bool:
 
 
 def record_copied(context: Context, marker: Marker) -> None:
+    """Remember a marker that has enough copies to go into the cluster record."""
     if context.terms is not None:
         context.terms.copied = marker
 
 
 def _needs_record(context: Context, state: TermState) -> bool:
-    """Each spare is a shard of its own, which nobody else could lead."""
+    """Whether this shard's terms belong in the cluster record. Those of a spare do not.
+
+    Each spare is a shard of its own, which nobody else could lead.
+    """
     has_members = state.marker is not None and state.marker.ids != {context.myself.id}
     return state.shard in context.view.record.shards or len(state.nodes) > 1 or has_members
 
 
 def _update_record(context: SlotContext, state: TermState) -> None:
-    """Promises are added even without keepers, because the first ones must learn of all terms."""
+    """Put our promised term, and the leader's latest members, into the cluster record.
+
+    Promises are added even without keepers, because the first ones must learn of all terms.
+    """
     view, marker = context.view, state.copied
     if view.promised_term > view.record.entry(state.shard).term:
         keepers.add(context, Record({state.shard: ShardEntry(view.promised_term)}))
     if marker is not None and marker != state.recorded and marker.term == state.leading:
         members = marker.ids & nodes_in_shard(view, state)
-        news = Record({state.shard: ShardEntry(marker.term, marker.position, members)})
-        if keepers.agree(context, news) and view.record.entry(state.shard).term == marker.term:
+        update = Record({state.shard: ShardEntry(marker.term, marker.position, members)})
+        if keepers.agree(context, update) and view.record.entry(state.shard).term == marker.term:
             state.recorded = marker if keepers.is_in_force(view) else None
 
 
 def _is_term_agreed(context: SlotContext, state: TermState) -> bool:
-    """TAKEOVER is the way on without a majority. A spare reads the record, because its files may be old."""
+    """Propose our term for the cluster record, and return whether a quorum has saved it.
+
+    TAKEOVER needs no quorum. A spare reads the record, because its files may be old.
+    """
     if state.force_at_ms:
         return True
     if not _needs_record(context, state):
@@ -215,7 +244,10 @@ def _is_term_agreed(context: SlotContext, state: TermState) -> bool:
 
 
 def drop_stale_members(context: SlotContext) -> None:
-    """No shard must wait for us once we have left it, nor for the members from before the mode was off."""
+    """Remove obsolete members from the cluster record.
+
+    No shard must wait for us once we have left it, nor for the members from before the mode was off.
+    """
     me, view = context.myself, context.view
     for shard, entry in view.record.shards.items():
         if shard != me.shard_id and me.id in entry.members:
@@ -254,9 +286,12 @@ def is_primary_behind(context: Context) -> bool:
 
 
 def begin_takeover(context: Context) -> None:
-    """CLUSTER FAILOVER TAKEOVER makes this node a primary at once. It then tries to win a term as usual."""
+    """Set the deadline after which this node forces a term without a quorum.
+
+    CLUSTER FAILOVER TAKEOVER makes this node a primary at once. It then tries to win a term as usual.
+    """
     if (state := context.terms) is not None:
-        state.force_at_ms, state.waiting_since_ms = context.now_ms + _patience_ms(context), 0
+        state.force_at_ms, state.waiting_since_ms = context.now_ms + _proposal_timeout_ms(context), 0
         state.awaits_leader = False
         state.answered.clear()
 
@@ -311,16 +346,19 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
 
 
 def _greatest_term(context: Context, state: TermState) -> Term:
-    """A winner outbids a mere proposal in the record only when it needs an agreement."""
+    """Return the greatest known term, which this node must hold or outbid.
+
+    A winner outbids a mere proposal in the record only when it needs an agreement.
+    """
     entry = context.view.record.entry(state.shard)
     promises = (status.promised for status in state.statuses.values())
     term = max(context.view.promised_term, entry.position[0], *promises)
-    is_content = term == state.won and (context.myself.is_replica or state.copied == state.recorded)
-    return term if is_content else max(term, entry.term)
+    needs_no_agreement = term == state.won and (context.myself.is_replica or state.copied == state.recorded)
+    return term if needs_no_agreement else max(term, entry.term)
 
 
 def _must_wait(context: Context, state: TermState, term: Term) -> bool:
-    """Give another node's proposal time to succeed. Otherwise two nodes could outbid each other for ever."""
+    """Whether to back off for a rival's proposal. Otherwise two nodes could outbid each other for ever."""
     if context.manual.replica is not None:
         return True
     rival = state.statuses.get(term.node)
@@ -328,14 +366,15 @@ def _must_wait(context: Context, state: TermState, term: Term) -> bool:
     if has_given_up or term.node == context.myself.id or term <= state.position[0]:
         return False
     if state.rival != term:
-        patience_ms = _patience_ms(context)
+        timeout_ms = _proposal_timeout_ms(context)
         state.rival = term
-        state.rival_until_ms = context.now_ms + patience_ms + context.rng.randrange(patience_ms)
+        state.rival_until_ms = context.now_ms + timeout_ms + context.rng.randrange(timeout_ms)
     return context.now_ms < state.rival_until_ms and _is_active(context, term.node)
 
 
-def _patience_ms(context: Context) -> int:
-    return max(context.settings.node_timeout_ms // 4, MINIMUM_PATIENCE_MS)
+def _proposal_timeout_ms(context: Context) -> int:
+    """Return how long a proposal may take to collect its promises."""
+    return max(context.settings.node_timeout_ms // 4, MIN_PROPOSAL_TIMEOUT_MS)
 
 
 def _is_active(context: Context, node_id: str) -> bool:
@@ -369,11 +408,14 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
     )
     if is_enough and not is_doubtful:
         return True
-    return _everyone(context, state).union(*(state.statuses[node].nodes for node in behind)) <= {me, *behind}
+    return _possible_holders(context, state).union(*(state.statuses[node].nodes for node in behind)) <= {
+        me,
+        *behind,
+    }
 
 
 def _doubts_files(context: Context, state: TermState) -> bool:
-    """Whether a primary that has won its term on the word of its files must not begin it yet.
+    """Whether a restarted primary must hear from more peers before it begins the term that it has won.
 
     How it arises: a whole volume is restored. Its nodes.conf is as old as its data, and vouches for them.
     Why it matters: with its first marker, the node would be ahead of a peer that has the later writes.
@@ -391,7 +433,7 @@ def _doubts_files(context: Context, state: TermState) -> bool:
 
 
 def _must_yield(context: Context, state: TermState) -> bool:
-    """Whether only our files speak for us, and a node with a greater position could lead instead."""
+    """Whether this node has just restarted, and a node with a greater position could lead instead."""
     nodes = context.view.nodes
     return state.awaits_leader and any(
         _is_active(context, node) and state.statuses[node].has_directive and not nodes[node].nofailover
@@ -404,15 +446,21 @@ def _is_fenced(context: Context, state: TermState) -> bool:
     return state.position < context.view.record.entry(state.shard).position
 
 
-def _everyone(context: Context, state: TermState) -> frozenset[str]:
-    """The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them."""
+def _possible_holders(context: Context, state: TermState) -> frozenset[str]:
+    """Return the IDs of all nodes that may hold a confirmed write.
+
+    The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
+    """
     view, nodes = context.view, nodes_in_shard(context.view, state)
     is_current = keepers.is_in_force(view) or _is_fenced(context, state)
     return nodes | view.record.entry(state.shard).members if is_current else nodes
 
 
 def _may_be_replaced(context: Context, state: TermState) -> bool:
-    """A restarted primary first hears from the cluster. No quorum would tell it of a TAKEOVER."""
+    """Whether this primary has restarted, and cannot yet rule out a successor.
+
+    A restarted primary first hears from the cluster. No quorum would tell it of a TAKEOVER.
+    """
     if not (state.awaits_leader and context.myself.is_primary):
         return False
     has_heard = context.view.has_heard_from_majority()
@@ -420,11 +468,13 @@ def _may_be_replaced(context: Context, state: TermState) -> bool:
 
 
 def _propose(context: Context, state: TermState) -> None:
+    """Propose a term above all known ones, and promise it ourselves."""
     state.proposed = Term(_greatest_term(context, state).number + 1, context.myself.id)
     _promise(context, state, state.proposed)
 
 
 def _promise(context: Context, state: TermState, term: Term) -> None:
+    """Save a promise for `term` if it is newer than our last one. That ends any term that we hold."""
     if term > context.view.promised_term:
         context.view.promised_term = term
         context.persist(fsync=True)
@@ -435,17 +485,26 @@ def _promise(context: Context, state: TermState, term: Term) -> None:
 
 
 def _announce(context: Context, state: TermState) -> None:
-    """Ask often while we wait for a term or for a primary. A new position alone is no news."""
-    is_stranded = context.myself.is_replica and not context.primary_link_up
-    is_asking = bool(state.waiting_since_ms) or state.complete_at is None or is_stranded
+    """Send our status to the shard's nodes, and poll them while we wait for a term or a primary.
+
+    A new position alone does not count as a change.
+    """
+    lacks_primary_link = context.myself.is_replica and not context.primary_link_up
+    is_asking = bool(state.waiting_since_ms) or state.complete_at is None or lacks_primary_link
     is_asking |= state.awaits_leader
     status, kind = _status(context, state), QUESTION if is_asking or not state.has_directive else REPORT
-    news = status._replace(position=NO_POSITION), state.waiting_since_ms
+    change_key = status._replace(position=NO_POSITION), state.waiting_since_ms
     poll_ms = exchange.retry_ms(context) // QUESTIONS_PER_RETRY
     every_ms = poll_ms if is_asking else max(context.settings.node_timeout_ms, poll_ms)
     for node_id in sorted(nodes_in_shard(context.view, state) & context.view.nodes.keys()):
-        exchange.tell(
-            context, context.view.nodes[node_id], MODULE_ID, status, kind, every_ms=every_ms, news=news
+        exchange.send_status(
+            context,
+            context.view.nodes[node_id],
+            MODULE_ID,
+            status,
+            kind,
+            every_ms=every_ms,
+            change_key=change_key,
         )
     if state.waiting_since_ms and context.now_ms >= state.waiting_since_ms + LOG_AFTER_MS:
         _log_obstacle(context, state)
@@ -466,8 +525,9 @@ def _status(context: Context, state: TermState) -> Status:
 
 
 def _log_obstacle(context: Context, state: TermState) -> None:
+    """Record why this node cannot win a term, and log the reason if it is new."""
     heard = {node for node in state.answered if _is_reachable(context.view, node)}
-    silent = _everyone(context, state) - heard - {context.myself.id}
+    silent = _possible_holders(context, state) - heard - {context.myself.id}
     state.awaited = silent.union(state.nodes_ahead)
     if ahead := state.nodes_ahead:
         obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"

@@ -53,7 +53,7 @@ def advance(context: FailoverContext) -> None:
     ):
         _abandon_attempt(context)
         return
-    if reason := _reason_to_stay(context, is_manual):
+    if reason := _reason_not_to_run(context, is_manual):
         _log_obstacle(context, reason)
         context.record_own(Kind.NO_ELECTION, f"cannot take over: {reason}")
         _abandon_attempt(context)
@@ -117,8 +117,8 @@ def _abandon_attempt(context: Context) -> None:
         context.election = Election()
 
 
-def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
-    """Why this replica must not run now.
+def _reason_not_to_run(context: Context, is_manual: bool) -> str | None:
+    """Explain why this replica must not run for election now, or return None.
 
     When a durable cluster starts node by node, a replica may have to replace its primary before the voters
     are up. A request that they miss would be repeated only after four node timeouts.
@@ -133,12 +133,13 @@ def _reason_to_stay(context: Context, is_manual: bool) -> str | None:
 
 
 def _reason_bound(context: Context) -> str | None:
-    """Our own vote follows the same rule as any other."""
+    """Return an obstacle if our recent vote for a sibling keeps us from voting for ourselves."""
     is_bound = context.own_vote and voting.bound_to_sibling_ms(context, context.myself)
     return "this replica has voted for another one" if is_bound else None
 
 
 def _reason_ineligible(context: Context) -> str | None:
+    """Explain why this replica's configuration, vote or data rules out an automatic failover."""
     if context.is_follower:
         return followers.LACKS_DIRECTIVE
     if context.settings.replica_no_failover:
@@ -212,6 +213,7 @@ def deadline_ms(context: Context) -> float:
 
 
 def _schedule(context: Context, is_manual: bool) -> None:
+    """Begin an attempt. Unless it is manual, choose its delay and send our offset to the siblings."""
     siblings = _reachable_siblings(context)
     context.election = Election(started_ms=context.now_ms)
     if is_manual:
@@ -293,6 +295,7 @@ def _may_run(replica: Node) -> bool:
 
 
 def _log_obstacle(context: FailoverContext, reason: str) -> None:
+    """Log why the failover cannot proceed. Repetitions are rate-limited."""
     if context.logged_obstacle == reason and context.now_ms - context.logged_obstacle_ms < REPEAT_REASON_MS:
         return
     context.logged_obstacle, context.logged_obstacle_ms = reason, context.now_ms

@@ -15,7 +15,7 @@ The rule:
 - The silence ends when every replica has reported that it has nothing to save.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
-(`view.spares_replicas`). If a replica with data has turned up by then, the silence starts again. A replica
+(`view.refuses_psync`). If a replica with data has turned up by then, the silence starts again. A replica
 that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
 With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary ends its silence, but
 serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
@@ -57,7 +57,10 @@ def start_silence_if_empty(context: FailoverContext) -> None:
 
 
 def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> None:
-    """Files that are older than a replica's data count like none (see `stamps.py` in the server)."""
+    """Go silent, because a replica has shown newer data than our files have.
+
+    Files that are older than a replica's data count like none (see `stamps.py` in the server).
+    """
     if context.view.nodes.get(node_id) not in context.myself.replicas:
         return  # it tries again, and we meet it meanwhile
     if not context.view.awaiting_failover:
@@ -66,29 +69,33 @@ def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> 
 
 
 def _start_silence(context: FailoverContext, reason: str) -> None:
+    """Close all links, and stop answering pings and PSYNC."""
     links.close_all(context)
-    context.view.awaiting_failover = context.view.spares_replicas = True
+    context.view.awaiting_failover = context.view.refuses_psync = True
     context.silence = Silence(since_ms=context.now_ms)
     text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
     context.log(Level.WARNING, text)
 
 
 def advance(context: FailoverContext) -> None:
-    """Runs after every event, before the cluster state is updated."""
+    """Continue the silence or, after it, decide whether replicas may sync again.
+
+    Runs after every event, before the cluster state is updated.
+    """
     if context.view.awaiting_failover:
-        _wait(context)
-    elif context.view.spares_replicas and _could_serve(context):
-        context.view.spares_replicas = bool(awaited_replicas(context))
+        _advance_silence(context)
+    elif context.view.refuses_psync and _could_serve(context):
+        context.view.refuses_psync = bool(awaited_replicas(context))
         if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
             start_silence_if_empty(context)
-        elif not context.view.spares_replicas and context.dataset.is_empty():
+        elif not context.view.refuses_psync and context.dataset.is_empty():
             context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
 
 
 def awaited_replicas(context: FailoverContext) -> list[Node]:
     """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
     view, settings = context.view, context.settings
-    is_empty = view.spares_replicas and context.myself.owns_slots and context.dataset.is_empty()
+    is_empty = view.refuses_psync and context.myself.owns_slots and context.dataset.is_empty()
     if not (is_empty and settings.keeps_layout) or settings.allows_data_loss or context.terms is not None:
         return []
     if settings.has_aof and context.data_shard:
@@ -97,17 +104,18 @@ def awaited_replicas(context: FailoverContext) -> list[Node]:
     return [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
 
 
-def _wait(context: FailoverContext) -> None:
+def _advance_silence(context: FailoverContext) -> None:
+    """Have a replica with data take over, or end the silence if there is none or it times out."""
     holders = _replicas_with_data(context)
     have_all_reported = all(replica.data_received_ms for replica in context.myself.replicas)
     # A replica that has only answered a probe does not know our address, so it cannot get our vote.
     heard_ms = max((node.data_received_ms for node in holders if node.inbound_link), default=0)
     is_overdue = context.now_ms >= context.silence.since_ms + _grace_ms(context)
     if have_all_reported and not holders:
-        _serve(context)
+        _end_silence(context)
     elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
-        _serve(context)
-        context.view.spares_replicas = context.awaits_majority = True
+        _end_silence(context)
+        context.view.refuses_psync = context.awaits_majority = True
         context.silence = Silence(since_ms=context.now_ms)
     elif context.silence.newer and not is_overdue:
         _name_successor(context)
@@ -119,10 +127,12 @@ def _wait(context: FailoverContext) -> None:
 
 
 def _grace_ms(context: Context) -> int:
+    """Return how long to wait for a replica with data."""
     return GRACE_TIMEOUTS * context.settings.node_timeout_ms + election.vote_wait_ms(context)
 
 
 def _replicas_with_data(context: FailoverContext) -> list[Node]:
+    """Return the replicas that have shown newer data than ours."""
     newer, replicas = context.silence.newer, context.myself.replicas
     return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
 
@@ -131,7 +141,8 @@ def _could_serve(context: Context) -> bool:
     return not context.awaits_majority and context.now_ms >= cluster_state.writable_at_ms(context)
 
 
-def _serve(context: Context) -> None:
+def _end_silence(context: Context) -> None:
+    """Rejoin the cluster bus as a primary."""
     links.end_silence(context)
     context.log(Level.NOTICE, "No replica took over: serving again.")
     context.changed(announce=True)
@@ -149,7 +160,10 @@ def _resign(context: FailoverContext) -> None:
 
 
 def _name_successor(context: FailoverContext) -> None:
-    """Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps."""
+    """Ask the replica with the latest stamp to take over, once all have had time to show theirs.
+
+    Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps.
+    """
     silence, me = context.silence, context.myself
     ahead = [node for node in me.replicas if node.id in silence.newer]
     wait_ms = min(STAMPS_MS, context.settings.node_timeout_ms // 2)  # or the usual election comes first
@@ -165,13 +179,17 @@ def _name_successor(context: FailoverContext) -> None:
 
 
 def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
-    """A peer pings again only on a new link. With a longer node timeout than ours, it would seem dead."""
+    """Close the inbound links of replicas that have gone quiet, so that they reconnect.
+
+    A peer pings again only on a new link. With a longer node timeout than ours, it would seem dead.
+    """
     for replica in replicas:
         if context.now_ms - replica.data_received_ms > QUIET_TIMEOUTS * context.settings.node_timeout_ms:
-            links.hang_up(context, replica.inbound_link)
+            links.close_link(context, replica.inbound_link)
 
 
 def _ask_for_an_operator(context: FailoverContext, replicas: list[Node]) -> None:
+    """Warn once that a replica has data but does not take over."""
     if not context.silence.has_warned:
         context.silence.has_warned = True
         best = max(replicas, key=lambda replica: replica.replication_offset)

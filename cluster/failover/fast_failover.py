@@ -91,6 +91,7 @@ def _has_exited(context: Context, node: Node) -> bool:
 
 
 def _may_skip_timeout(context: Context, node: Node) -> bool:
+    """Whether `cluster-fast-failover` lets us suspect this node as soon as it has exited."""
     if context.settings.fast_failover == "auto":
         return node.is_replica or node.allows_early_replacement or _is_in_crash_loop(context, node)
     return context.settings.fast_failover == "yes"

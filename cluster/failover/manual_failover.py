@@ -39,7 +39,10 @@ def request(context: Context, *, force: bool) -> None:
 
 
 def ask_to_take_over(context: FailoverContext, replica: Node) -> None:
-    """The replica gets MFSTART with FORCE_ACK, which no other server sends."""
+    """Ask a replica to start a manual failover.
+
+    The replica gets MFSTART with FORCE_ACK, which no other server sends.
+    """
     if replica.is_myself:
         take_over_if_safe(context, force=False)
     else:
@@ -47,11 +50,15 @@ def ask_to_take_over(context: FailoverContext, replica: Node) -> None:
 
 
 def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
+    """Ask a replica to replace `primary` without catching up first."""
     context.send(replica.link, reports.message_about(context, MessageKind.TAKE_OVER, primary))
 
 
 def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
-    """On the replica that another node has chosen. Force needs a term, or a primary that has resigned."""
+    """Start the manual failover that another node asks for, unless that could lose writes.
+
+    A forced one needs durable mode, or a primary that has resigned.
+    """
     if context.myself.primary is None:
         return
     if context.manual.active:  # several nodes were asked, or our paused primary has nothing to send
@@ -76,7 +83,10 @@ def _needs_no_link(context: FailoverContext) -> bool:
 
 
 def _record_fault(context: Context, primary: Node) -> None:
-    """The primary's own history is lost if it exits."""
+    """Log the fault for which we replace our primary, if it has reported one.
+
+    The primary's own history is lost if it exits.
+    """
     if (health := reports.health_of(context, primary)).is_broken:
         fault = _FAULTS.get(health, "cannot write to its disk")
         context.log(Level.WARNING, f"Taking over from {name_of(primary)}, which {fault}.")
@@ -142,6 +152,7 @@ def _start_when_caught_up(context: Context) -> None:
 
 
 def _start(context: Context) -> None:
+    """On the replica: let the election start without delay."""
     if context.manual.can_start:
         return
     context.manual.can_start = True
@@ -150,6 +161,7 @@ def _start(context: Context) -> None:
 
 
 def expire(context: Context) -> None:
+    """Abort a manual failover that has passed its deadline."""
     if context.manual.active and context.now_ms >= context.manual.until_ms:
         context.log(Level.WARNING, "Manual failover timed out.")
         context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")

@@ -46,7 +46,7 @@ def migrate(context: FailoverContext) -> None:
     if context.terms is not None:
         return  # in durable mode, we may hold the only other copy of a confirmed write
     if view.spec is not None and context.settings.keeps_layout:
-        return  # the planner fills the seats
+        return  # the layout's planner places the replicas
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
     barrier = max(1, context.settings.migration_barrier)
     if me.primary.fail or len(_reachable_replicas(me.primary)) <= barrier:

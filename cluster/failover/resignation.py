@@ -43,7 +43,7 @@ def record_health(context: FailoverContext, event: HealthChanged) -> None:
 
 
 def advance(context: FailoverContext) -> None:
-    """Runs in every tick."""
+    """Hand over to a replica once this primary has not served for a node timeout. Runs in every tick."""
     me = context.myself
     if me.is_replica or context.awaits_first_replica:
         context.awaits_first_replica = me.is_replica or not any(node.reports_sync for node in me.replicas)
@@ -53,30 +53,33 @@ def advance(context: FailoverContext) -> None:
     if (state := context.resignation) is None:
         state = context.resignation = Resignation(context.now_ms, context.offset)
     if context.manual.offset_is_final:
-        _waive_link(context, state)
+        _force_unlinked_successor(context, state)
     due_ms = max(state.since_ms + context.settings.node_timeout_ms, state.next_attempt_ms)
     if context.now_ms < due_ms or context.manual.active:
         return
     able = [node for node in successors.reachable_nodes(context) if _can_commit(context, node)]
     if isinstance(choice := _choose(context, state, able), str):
         state.disk_tests = 0
-        _stay(context, state, choice)
+        _report_obstacle(context, state, choice)
     elif state.disk_tests < DISK_TESTS and _depends_on_our_saves(context, state, able):
         state.disk_tests += 1
         context.persist()
     else:
-        _ask(context, state, choice)
+        _request_handover(context, state, choice)
 
 
-def _waive_link(context: FailoverContext, state: Resignation) -> None:
-    """Writes are paused now, so we accept none even if we catch up before the replica has won."""
+def _force_unlinked_successor(context: FailoverContext, state: Resignation) -> None:
+    """Tell the chosen replica to take over without a replication link, if it has the most data.
+
+    Writes are paused now, so we accept none even if we catch up before the replica has won.
+    """
     successor = context.manual.replica
-    if successor is not None and successor.id in state.asked and successor in _heirs(context):
+    if successor is not None and successor.id in state.asked and successor in _unlinked_successors(context):
         manual_failover.ask_to_force(context, successor, context.myself)
 
 
-def _heirs(context: FailoverContext) -> list[Node]:
-    """Without durable mode, the replicas that may take over although none can link."""
+def _unlinked_successors(context: FailoverContext) -> list[Node]:
+    """Return the replicas that may take over although none can link. Empty in durable mode."""
     replicas = context.myself.replicas
     if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
         return []
@@ -89,7 +92,10 @@ def _heirs(context: FailoverContext) -> list[Node]:
 
 
 def _depends_on_our_saves(context: FailoverContext, state: Resignation, able: list[Node]) -> bool:
-    """In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf."""
+    """Whether a durable handover needs this node's own vote or promise.
+
+    In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf.
+    """
     others = [node for node in able if not node.is_myself]
     return context.terms is not None and isinstance(_choose(context, state, others), str)
 
@@ -109,7 +115,7 @@ def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> N
         for node, each in healthy.items()
         if _is_linked(context, node) and node.replication_offset >= offset
     }
-    if not (candidates := linked or _kept_from_linking(context, healthy)):
+    if not (candidates := linked or _candidates_for_force(context, healthy)):
         return "no replica is healthy"
     if missing := successors.why_no_quorum(context, able):
         return (
@@ -128,6 +134,7 @@ def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> N
 
 
 def _is_linked(context: FailoverContext, replica: Node) -> bool:
+    """Whether the replica receives our replication stream, and has not stalled."""
     report = reports.of(context, replica)
     if context.is_unlinked or replica.id in context.progress.stalled:
         return False
@@ -135,13 +142,14 @@ def _is_linked(context: FailoverContext, replica: Node) -> bool:
 
 
 def _can_commit(context: Context, node: Node) -> bool:
-    """Whether it can vote and promise, as far as we know."""
+    """Whether the node is connected and can save a vote or a promise, as far as we know."""
     return node.connected and reports.health_of(context, node) is not Health.UNSAVED
 
 
-def _kept_from_linking(context: FailoverContext, healthy: dict[Node, Report]) -> dict[Node, Report]:
+def _candidates_for_force(context: FailoverContext, healthy: dict[Node, Report]) -> dict[Node, Report]:
+    """Return the healthy replicas that lack a link only because of this primary's fault."""
     if context.terms is None:
-        return {node: healthy[node] for node in _heirs(context) if node in healthy}
+        return {node: healthy[node] for node in _unlinked_successors(context) if node in healthy}
     is_to_blame = context.is_unlinked and (
         context.settings.awaits_records or not context.awaits_first_replica
     )
@@ -152,16 +160,22 @@ def _kept_from_linking(context: FailoverContext, healthy: dict[Node, Report]) ->
     }
 
 
-def _stay(context: FailoverContext, state: Resignation, reason: str) -> None:
-    """The note is repeated, which shows that it is current."""
+def _report_obstacle(context: FailoverContext, state: Resignation, reason: str) -> None:
+    """Record why this primary cannot resign.
+
+    The note is repeated, which shows that it is current.
+    """
     context.record_own(Kind.NO_ELECTION, f"cannot resign: {reason}")
     if reason != state.logged:
         state.logged = reason
         context.log(Level.WARNING, f"This primary stays although {context.why_not_serving}: {reason}.")
 
 
-def _ask(context: FailoverContext, state: Resignation, successor: Node) -> None:
-    """The next attempt waits until the voters may vote for another replica."""
+def _request_handover(context: FailoverContext, state: Resignation, successor: Node) -> None:
+    """Ask the successor to take over.
+
+    The next attempt waits until the voters may vote for another replica.
+    """
     settings, why = context.settings, context.why_not_serving
     wait_ms = settings.manual_failover_timeout_ms + voting.REVOTE_FACTOR * settings.node_timeout_ms
     state.next_attempt_ms, state.disk_tests, state.logged = context.now_ms + wait_ms, 0, ""

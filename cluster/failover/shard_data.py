@@ -34,7 +34,10 @@ def is_loaded(context: Context, primary: Node) -> bool:
 
 
 def _has_keys_of(context: Context, primary: Node) -> bool:
-    """A guess: half of the keys must belong here. Some slots of another shard may have migrated here."""
+    """Whether the loaded keys seem to be those of this primary's shard.
+
+    A guess: half of the keys must belong here. Some slots of another shard may have migrated here.
+    """
     if primary.slot_count == SLOT_COUNT:
         return not context.dataset.is_empty()
     count = context.dataset.count_keys_in_slot
@@ -50,7 +53,7 @@ def current(context: Context) -> str:
 
 
 def advance(context: Context) -> None:
-    """Runs after every event: our shard's data has our shard's id."""
+    """Relabel the dataset if our shard's ID has changed, and save the former ID. Runs after every event."""
     view, shard_id = context.view, context.myself.shard_id
     if context.data_shard == shard_id or not context.has_shard_data or not current(context):
         return
@@ -61,7 +64,10 @@ def advance(context: Context) -> None:
 
 
 def on_copied(context: Context, event: DatasetCopied) -> None:
-    """We may have chosen another primary since the sync began, so the id is that of its source."""
+    """Record which shard's data a full sync has brought.
+
+    We may have chosen another primary since the sync began, so the id is that of its source.
+    """
     source = context.view.nodes.get(event.primary or context.myself.id)
     context.data_shard = source.shard_id if source is not None else ""
     if not event.is_related and context.view.former_shards:

@@ -81,7 +81,10 @@ def why_no_quorum(context: Context, nodes: list[Node]) -> str:
 
 
 def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
-    """The members come from the reports, because a witness has no marker. See terms.py for the rule."""
+    """Whether these nodes could grant a durable term. Always true without durable mode.
+
+    The members come from the reports, because a witness has no marker. See terms.py for the rule.
+    """
     known = [report for node in nodes if (report := reports.of(context, node)) is not None]
     present = {node.id for node in nodes}
     complete = {node.id for node in nodes if _is_complete(context, node)}
@@ -93,6 +96,7 @@ def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
 
 
 def _is_complete(context: Context, node: Node) -> bool:
+    """Whether the node still has every write that it has confirmed, as far as we know."""
     if (report := reports.of(context, node)) is not None:
         return report.is_complete
     status = context.terms.statuses.get(node.id) if context.terms is not None else None

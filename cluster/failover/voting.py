@@ -87,6 +87,7 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
 
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:
+    """Return the first condition of `grant_or_deny_vote` that the request violates, or None."""
     view, primary = context.view, sender.primary
     if reconfiguration.has_older_list(context, sender):
         return "its list of voters is outdated"
@@ -124,7 +125,10 @@ def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
 
 
 def _has_failed(context: Context, primary: Node) -> bool:
-    """Silent primaries do not answer each other, and flag no node. They go by what they have not heard."""
+    """Whether this voter considers the candidate's primary failed.
+
+    Silent primaries do not answer each other, and flag no node. They go by what they have not heard.
+    """
     if primary.fail or not context.view.awaiting_failover:
         return primary.fail
     quiet_ms = context.now_ms - primary.data_received_ms

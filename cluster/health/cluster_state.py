@@ -60,7 +60,10 @@ def may_be_replaced(context: Context, now_ms: int) -> bool:
 
 
 def notice_suspension(context: Context, last_tick_ms: int) -> None:
-    """After a long pause during a handoff, the first packets that we read are as old as our record."""
+    """Postpone new epochs if this process was suspended during a handoff.
+
+    After a long pause during a handoff, the first packets that we read are as old as our record.
+    """
     if context.view.handoffs and context.now_ms - last_tick_ms > context.settings.node_timeout_ms:
         context.yields_until_ms = max(context.yields_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
 
@@ -79,13 +82,14 @@ def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
 
 
 def _is_ok(context: Context) -> bool:
+    """Whether the view allows serving. This also records the time if we are in a minority."""
     view = context.view
     lost = [node for node in view.failing if not node.is_early]
     if not _reaches_majority(view, lost):
         if view.size:
             context.minority_seen_ms = context.now_ms
         return False
-    if view.spares_replicas or context.awaits_majority or is_outside(view, context.settings):
+    if view.refuses_psync or context.awaits_majority or is_outside(view, context.settings):
         return False
     if not context.settings.require_full_coverage:
         return True
@@ -95,7 +99,10 @@ def _is_ok(context: Context) -> bool:
 
 
 def _reaches_majority(view: ClusterView, lost: list[Node]) -> bool:
-    """This runs after every event, so a large cluster counts only the few nodes that it has lost."""
+    """Whether a majority of the voters is left without the `lost` nodes.
+
+    This runs after every event, so a large cluster counts only the few nodes that it has lost.
+    """
     if view.voters.is_primaries:
         missing = sum(node.owns_slots for node in lost) if lost else 0
         return view.size - missing >= view.quorum
@@ -106,15 +113,16 @@ def delay_start(context: Context) -> None:
     """At startup: make a primary with slots wait before it serves, in case it was replaced."""
     if context.myself.owns_slots and len(context.view.nodes) > 1:
         context.not_writable_until_ms = context.now_ms + START_DELAY_MS
-        context.awaits_majority = _has_quick_successor(context)
+        context.awaits_majority = _allows_fast_failover(context)
 
 
 def prolong_start(context: Context) -> None:
-    """A replica is loading. Once it has finished, this delay gives it the time to show newer data."""
+    """Restart the startup delay while a replica is loading, so that it can show newer data afterwards."""
     context.not_writable_until_ms = context.now_ms + START_DELAY_MS
 
 
-def _has_quick_successor(context: Context) -> bool:
+def _allows_fast_failover(context: Context) -> bool:
+    """Whether a replica could replace this node without waiting for the node timeout."""
     return context.settings.fast_failover != "no" and bool(context.myself.replicas)
 
 
@@ -127,9 +135,9 @@ def _may_seem_exited(context: Context) -> bool:
     The rule: the others do not wait for the node timeout, so neither do we. We stop serving, as at startup.
     """
     view, me = context.view, context.myself
-    if not (me.owns_slots and _has_quick_successor(context)) or all(map(view.is_in_touch, me.replicas)):
+    if not (me.owns_slots and _allows_fast_failover(context)) or all(map(view.has_live_link, me.replicas)):
         return False
-    return view.is_majority_where(lambda node: not view.is_in_touch(node))
+    return view.is_majority_where(lambda node: not view.has_live_link(node))
 
 
 def _wait_for_majority(context: Context) -> None:
@@ -139,5 +147,5 @@ def _wait_for_majority(context: Context) -> None:
     to start, no node can tell it so, and any write that it accepted would be lost.
     """
     view = context.view
-    context.awaits_majority = context.myself.owns_slots and not view.is_majority_where(view.is_in_touch)
+    context.awaits_majority = context.myself.owns_slots and not view.is_majority_where(view.has_live_link)
     context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)

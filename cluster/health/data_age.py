@@ -35,7 +35,10 @@ TOO_OLD = "disconnected from the primary for longer than allowed"
 
 
 def _limit_ms(context: Context) -> int:
-    """One more node timeout is allowed, because detecting the failure takes that long."""
+    """Return how long a replica may be out of sync before it is outdated.
+
+    One more node timeout is allowed, because detecting the failure takes that long.
+    """
     settings = context.settings
     return settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms * (
         settings.replica_validity_factor + 1
@@ -46,7 +49,7 @@ def _limit_ms(context: Context) -> int:
 
 
 def count(context: Context, elapsed_ms: int) -> None:
-    """Runs in each sweep."""
+    """Add up each replica's time out of sync, and mark those beyond the limit. Runs in each sweep."""
     step_ms = min(elapsed_ms, max(context.settings.node_timeout_ms, MAXIMUM_STEP_MS))
     nodes, absent = context.view.nodes.values(), []
     for node in nodes:
@@ -80,7 +83,10 @@ def _set_outdated(context: Context, node: Node, is_outdated: bool) -> None:
 
 
 def doubt_unknown_node(context: Context, node: Node) -> None:
-    """With a layout, a node that is new to a voter may have been forgotten, together with its count."""
+    """On a voter with a layout: treat a newly met node as outdated until it reports a sync.
+
+    With a layout, a node that is new to a voter may have been forgotten, together with its count.
+    """
     node.is_outdated = context.view.spec is not None and bool(context.own_vote)
 
 
@@ -91,12 +97,15 @@ def receive_header(sender: Node, header: Header) -> None:
 
 
 def record_sync(context: Context) -> None:
-    """The primary link has carried data since the last report."""
+    """Reset this replica's time out of sync, because the primary link has carried data."""
     context.myself.missed_ms, context.myself.is_outdated = 0, False
 
 
 def record_missed_import(context: Context) -> None:
-    """Voters refuse a replica that has not heard of an import. This one has, but only on the cluster bus."""
+    """Mark this replica outdated, because its shard got slots while it was out of sync.
+
+    Voters refuse a replica that has not heard of an import. This one has, but only on the cluster bus.
+    """
     if not context.myself.is_outdated:
         context.log(
             Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."
@@ -106,7 +115,10 @@ def record_missed_import(context: Context) -> None:
 
 
 def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> None:
-    """A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET."""
+    """Record whether the data files are current, and whether a restart would load a snapshot or an AOF.
+
+    A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET.
+    """
     view = context.view
     if view.recent_offset is not None and is_snapshot != view.recent_is_snapshot:
         context.myself.is_outdated |= context.primary_last_seen_ms is None
@@ -116,7 +128,7 @@ def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> N
 
 
 def save(context: Context) -> None:
-    """Keep nodes.conf true. A new offset alone waits for the next save."""
+    """Update `recent_offset`. Setting or clearing it is saved at once, but a new value can wait."""
     view, me = context.view, context.myself
     is_recent = me.is_replica and context.has_shard_data and not me.is_outdated
     was_saved = view.recent_offset is not None
@@ -129,7 +141,10 @@ def save(context: Context) -> None:
 
 
 def _refresh_offset(context: Context) -> None:
-    """An AOF has no offset. If all nodes lose power, this one must still rank before an absent sibling."""
+    """Save our latest offset in nodes.conf, at most once per node timeout.
+
+    An AOF has no offset. If all nodes lose power, this one must still rank before an absent sibling.
+    """
     offset, (saved_offset, saved_ms) = context.view.recent_offset, context.refreshed_offset
     if offset and offset != saved_offset and context.now_ms >= saved_ms + context.settings.node_timeout_ms:
         context.refreshed_offset = offset, context.now_ms
@@ -150,6 +165,7 @@ def needs_check(context: Context) -> bool:
 
 
 def reason_too_old(context: Context) -> str | None:
+    """Explain why this replica's data is too old for an election, or return None."""
     if not needs_check(context):
         return None
     if context.myself.is_outdated:
@@ -163,6 +179,7 @@ def reason_too_old(context: Context) -> str | None:
 
 
 def reason_to_deny(candidate: Node, header: Header) -> str | None:
+    """Return the refusal for a candidate that asks us to check its data age and is outdated."""
     asks_for_check = header.message_flags & (MessageFlag.COUNTS_ABSENCE | MessageFlag.RECENT)
     if asks_for_check == MessageFlag.COUNTS_ABSENCE and candidate.is_outdated:
         return OUTDATED

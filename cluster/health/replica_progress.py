@@ -62,7 +62,7 @@ def can_serve_replicas(context: Context) -> bool:
     """Whether this node is a primary with data that its replicas could copy now."""
     view = context.view
     has_data = context.myself.slot_count or view.handoffs or view.importing
-    if not (context.myself.is_primary and has_data) or view.spares_replicas:
+    if not (context.myself.is_primary and has_data) or view.refuses_psync:
         return False
     if context.terms is not None and context.terms.leading is None:
         return False

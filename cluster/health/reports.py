@@ -19,21 +19,26 @@ from shoal.cluster.state.view import Link, Node
 
 
 def of(context: Context, node: Node) -> Report | None:
-    """A report ends when its sender connects again, because it may have restarted as another server."""
+    """Return a node's current report, or None if it has sent none.
+
+    A report ends when its sender connects again, because it may have restarted as another server.
+    """
     if node.is_myself:
-        return _own(context)
+        return _own_report(context)
     report, link = context.reports.get(node.id, (None, 0))
     return report if link == node.inbound_link else None
 
 
 def health_of(context: Context, node: Node) -> Health:
+    """Return a node's reported health. Without a report, it counts as healthy."""
     if node.is_myself:
         return context.health
     report = of(context, node)
     return Health.OK if report is None else report.health
 
 
-def _own(context: Context) -> Report:
+def _own_report(context: Context) -> Report:
+    """Build this node's report."""
     me, settings, terms = context.myself, context.settings, context.terms
     has_link = me.is_replica and context.primary_link_up
     down_ms = context.now_ms - max(context.primary_link_lost_ms, me.created_ms)
@@ -51,7 +56,9 @@ def _own(context: Context) -> Report:
 
 
 def announce(context: Context) -> None:
-    """Runs in every tick. In a cluster of several shards, only the node's own shard needs its report.
+    """Send our report to the nodes that need it, if it is due. Runs in every tick.
+
+    In a cluster of several shards, only our own shard needs it.
 
     With a layout, all nodes get it: the choice of voters and the planner of Shoal 0.4 depend on that.
     """
@@ -59,15 +66,16 @@ def announce(context: Context) -> None:
     has_broken_node = _has_broken_node(context)
     if not (context.settings.single_shard or has_broken_node or context.had_broken_node):
         return
-    context.had_broken_node, report = has_broken_node, _own(context)
+    context.had_broken_node, report = has_broken_node, _own_report(context)
     context.reports = {node: heard for node, heard in context.reports.items() if node in view.nodes}
     for node in view.others():
         if view.size <= 1 or view.spec or node.is_in_shard_of(view.myself):
-            news = report._replace(link_down_ms=0), node.inbound_link
-            exchange.tell(context, node, MODULE_ID, report, every_ms=REPEAT_MS, news=news)
+            change_key = report._replace(link_down_ms=0), node.inbound_link
+            exchange.send_status(context, node, MODULE_ID, report, every_ms=REPEAT_MS, change_key=change_key)
 
 
 def _has_broken_node(context: Context) -> bool:
+    """Whether any node of our shard reports a fault."""
     if not context.reports:
         return context.health.is_broken
     primary = context.myself.shard_primary
@@ -75,14 +83,19 @@ def _has_broken_node(context: Context) -> bool:
 
 
 def send(context: Context, node: Node) -> None:
-    context.send(node.link, Module(context.header(), MODULE_ID, MessageKind.REPORT, _own(context).encode()))
+    """Send our report to `node` now."""
+    context.send(
+        node.link, Module(context.header(), MODULE_ID, MessageKind.REPORT, _own_report(context).encode())
+    )
 
 
 def receive(context: Context, sender: Node, payload: bytes, link: Link) -> None:
+    """Store a report, unless it is malformed or has arrived on a superseded link."""
     if link.id == sender.inbound_link:
         with suppress(ValueError):
             context.reports[sender.id] = Report.decode(payload), link.id
 
 
 def message_about(context: Context, kind: MessageKind, node: Node) -> Module:
+    """Build a request whose payload is the ID of `node`."""
     return Module(context.header(), MODULE_ID, kind, node.id.encode())

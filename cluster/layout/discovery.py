@@ -229,7 +229,7 @@ def _dial_some(context: LayoutContext, due: list[Seed]) -> None:
 def _close(context: LayoutContext, connection: SeedConnection) -> None:
     connection.peer = None
     connection.sent = None
-    links.hang_up(context, connection.link)
+    links.close_link(context, connection.link)
 
 
 def on_closed(context: LayoutContext, event: LinkClosed) -> None:

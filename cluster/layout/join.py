@@ -229,4 +229,4 @@ def _on_unknown_sender(
         elif kind != UNKNOWN_NODE:
             rejoin.reject(context, header, link)
     elif context.view.spec is not None and not is_our_cluster:
-        links.hang_up(context, link.id)
+        links.close_link(context, link.id)

@@ -197,7 +197,7 @@ def _announce(context: LayoutContext) -> None:
         may_have_forgotten_us = node.inbound_link not in view.links
         if node.spec != view.spec or may_have_forgotten_us:
             notice = SpecNotice(node.id, view.spec, view.myself.shard_id)
-            exchange.tell(context, node, MODULE_ID, notice, kind, every_ms=retry_ms(context))
+            exchange.send_status(context, node, MODULE_ID, notice, kind, every_ms=retry_ms(context))
 
 
 def send(context: LayoutContext, receiver: str, link: Link | None, kind: int) -> None:

@@ -175,9 +175,9 @@ def announce(context: Context, status: NodeStatus) -> None:
     """
     for node in context.view.others():
         if _last_received(context, node) is None:
-            exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=retry_ms(context))
+            exchange.send_status(context, node, MODULE_ID, status, QUESTION, every_ms=retry_ms(context))
         else:
-            exchange.tell(context, node, MODULE_ID, status)
+            exchange.send_status(context, node, MODULE_ID, status)
 
 
 def receive(context: Context, sender: Node, message: Module, link: Link) -> None:
@@ -185,4 +185,4 @@ def receive(context: Context, sender: Node, message: Module, link: Link) -> None
     with suppress(ValueError):
         link.status = NodeStatus.decode(message.payload)
     if message.kind == QUESTION and sender.link is not None:
-        sender.link.told.pop(MODULE_ID, None)
+        sender.link.sent_statuses.pop(MODULE_ID, None)

@@ -24,7 +24,7 @@ SHORTEST_TIMEOUT_MS = 100
 
 
 def timeout_at_ms(context: Context, node: Node) -> int:
-    """One node timeout after the pending ping or the node's last packet, whichever is later.
+    """Return when `node` times out: a node timeout after both our pending ping and its last packet.
 
     The timeout is at least SHORTEST_TIMEOUT_MS, the interval at which Redis checks. Test clusters with a node
     timeout of one millisecond work in Redis and must work here too.
@@ -211,6 +211,7 @@ def clear_after_promotion(context: Context, node: Node) -> None:
 
 
 def mark_recovered(context: Context, node: Node) -> None:
+    """Clear the PFAIL or FAIL flag of `node`."""
     context.record(changes.recovered(node.id))
     context.view.set_failure(node)
     node.is_early = False

@@ -79,7 +79,7 @@ def broadcast_pong(context: Context) -> None:
     members, so that old and new ones find each other in one step.
     """
     announcement = context.announcement
-    wanted = MAX_ENTRIES if announcement.has_new_members else _usual_entries(context)
+    wanted = MAX_ENTRIES if announcement.has_new_members else _gossip_entry_count(context)
     announcement.is_pending = announcement.has_new_members = False
     announcement.sent_ms = context.now_ms
     if context.view.awaiting_failover:
@@ -163,7 +163,8 @@ def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
         node.knows_us = kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake)
 
 
-def quiet_ms(context: Context) -> int:
+def ping_interval_ms(context: Context) -> int:
+    """Return how old a node's last PONG may get before we ping it."""
     return context.settings.ping_interval_ms or context.settings.node_timeout_ms // 2
 
 
@@ -174,7 +175,7 @@ def ping_quiet_nodes(context: Context, lookahead_ms: int) -> None:
     """
     if context.view.awaiting_failover:  # the answer to a probe has only a few random addresses, so ask often
         ping_random_node(context)
-    interval = quiet_ms(context) - lookahead_ms
+    interval = ping_interval_ms(context) - lookahead_ms
     for node in context.view.others():
         if node.ping_sent_ms:
             _repeat_lost_ping(context, node)
@@ -206,7 +207,7 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
     return Ping(
         kind,
         context.header(_handoff_flags(context, receiver)),
-        _entries(context, receiver, _usual_entries(context)),
+        _entries(context, receiver, _gossip_entry_count(context)),
         _extensions_for(context, receiver),
         pong_times.build(context.view, receiver),
     )
@@ -227,14 +228,18 @@ def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
 
 
 def _export_flag(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
-    """Our record may be for a later handoff with the receiver's successor, or be outdated itself."""
+    """Return whether we confirm to the receiver that our handoff is open, or are in doubt.
+
+    Our record may be for a later handoff with the receiver's successor, or be outdated itself.
+    """
     if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
         return MessageFlag.EXPORT_IN_DOUBT
     is_in_doubt = cluster_state.may_be_replaced(context, context.now_ms)
     return MessageFlag.EXPORT_IN_DOUBT if is_in_doubt else MessageFlag.EXPORTING
 
 
-def _usual_entries(context: Context) -> int:
+def _gossip_entry_count(context: Context) -> int:
+    """Return how many random gossip entries a routine packet has."""
     return max(3, len(context.view.nodes) // 10)
 
 
@@ -266,7 +271,9 @@ def _select_nodes(context: Context, receiver: Node | None, wanted: int) -> list[
 
 
 def _is_gossip_candidate(node: Node) -> bool:
-    """A failing node counts even if another node has taken its address.
+    """Whether our gossip may name this node.
+
+    A failing node counts even if another node has taken its address.
 
     Otherwise it would never get FAIL. Nor would a replica that was down learn that it can take over.
     If we have joined since it failed, we know its replicas, but not its slots.
@@ -404,7 +411,10 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
 
 
 def _receive_names(context: Context, sender: Node, message: Ping) -> None:
-    """A restarted node omits all extensions until it knows that we support them. It keeps its names."""
+    """Update the sender's zone, names and client address.
+
+    A restarted node omits all extensions until it knows that we support them. It keeps its names.
+    """
     extensions = message.extensions
     if MessageFlag.EXT_DATA in message.header.message_flags and extensions == _NO_EXTENSIONS:
         return
@@ -422,6 +432,7 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
 
 
 def _receive_extensions(context: VotersContext, sender: Node, extensions: Extensions) -> None:
+    """Apply the sender's shard ID, and forget the nodes that it has forgotten."""
     # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
     # a failover from a slot that moved to another shard.
     if extensions.shard_id or not sender.shard_primary.shard_id:
@@ -433,20 +444,23 @@ def _receive_extensions(context: VotersContext, sender: Node, extensions: Extens
     adopt_shard_id(context)
     for forgotten in extensions.forgotten:
         node = context.view.nodes.get(forgotten.node)
-        if node is not None and not _is_needed(context, node):
+        if node is not None and not _must_not_forget(context, node):
             context.log(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
             forget_node(context, node, forgotten.ttl_seconds)
 
 
-def _is_needed(context: Context, node: Node) -> bool:
-    """Another node's planner may take a member for lost that has just returned, and has confirmed writes."""
+def _must_not_forget(context: Context, node: Node) -> bool:
+    """Whether `node` is this one, our primary, or a live member of our durable shard.
+
+    Another node's planner may take a member for lost that has just returned, and has confirmed writes.
+    """
     marker = context.terms.marker if context.terms and keepers.is_in_force(context.view) else None
     is_member = marker is not None and node.id in marker.ids and not node.has_timed_out
     return is_member or node in (context.myself, context.myself.primary)
 
 
 def adopt_shard_id(context: Context) -> None:
-    """A replica belongs to its primary's shard.
+    """On a replica: take the shard ID of its primary.
 
     If our primary has become a replica, its shard id may be that of data which we do not have yet. We keep
     ours, so that `become_replica` sees the difference.

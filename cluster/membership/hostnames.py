@@ -26,7 +26,10 @@ def to_resolve(view: ClusterView, now_ms: int) -> set[str]:
 
 
 def is_out_of_contact(node: Node, now_ms: int) -> bool:
-    """A recent packet is better evidence than a name server, and so is a link that has not been given up."""
+    """Whether we have neither a link to `node` nor a recent packet from it.
+
+    A recent packet is better evidence than a name server, and so is a link that has not been given up.
+    """
     return not node.connected and (not node.data_received_ms or now_ms - node.data_received_ms > SILENCE_MS)
 
 

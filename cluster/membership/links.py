@@ -59,13 +59,15 @@ def connect(context: Context, node: Node) -> None:
 
 
 def dial(context: Context, node_id: str, ip: str, bus_port: int) -> Link:
+    """Open an outbound link that belongs to no node yet."""
     context.last_link += 1
     link = context.view.links[context.last_link] = Link(context.last_link, None, context.now_ms)
     context.emit(Connect(link.id, node_id, ip, bus_port))
     return link
 
 
-def hang_up(context: Context, link_id: int) -> None:
+def close_link(context: Context, link_id: int) -> None:
+    """Close a link in either direction, if it is still open."""
     if context.view.links.pop(link_id, None) is not None:
         context.emit(CloseLink(link_id))
 
@@ -114,7 +116,7 @@ def _count_exit(context: Context, node: Node) -> None:
 def close(context: Context, node: Node) -> None:
     """Close our link to `node`. The next tick reconnects if the node has an address."""
     if node.link is not None:
-        hang_up(context, node.link.id)
+        close_link(context, node.link.id)
         node.link = None
 
 
@@ -144,7 +146,7 @@ def end_silence(context: Context) -> None:
     a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
     outbound links have carried only probes, so they restart too, as do all handshakes.
     """
-    context.view.spares_replicas = False
+    context.view.refuses_psync = False
     if context.view.awaiting_failover:
         context.view.awaiting_failover = False
         close_all(context)
@@ -153,7 +155,7 @@ def end_silence(context: Context) -> None:
 def close_all(context: Context) -> None:
     """Close the links in both directions, and restart the handshakes."""
     for link_id in list(context.view.links):
-        hang_up(context, link_id)
+        close_link(context, link_id)
     for node in context.view.others():
         node.link, node.ping_sent_ms, node.refused_ms = None, 0, 0
         if node.handshake:
@@ -164,7 +166,7 @@ def close_all(context: Context) -> None:
 def forget(context: Context, node: Node) -> None:
     """Remove a node and every link to or from it."""
     for link in [link for link in context.view.links.values() if link.node is node]:
-        hang_up(context, link.id)
+        close_link(context, link.id)
     node.link = None
     context.view.remove(node)
 
@@ -315,7 +317,10 @@ def warn_of_client_address(context: Context) -> None:
 
 
 def outside_ip(context: Context, ip: str) -> str:
-    """A name may lead to a node on this machine by loopback. Other machines need our address for it."""
+    """Replace a peer's loopback address with this machine's external address, if that is known.
+
+    A name may lead to a node on this machine by loopback. Other machines need our address for it.
+    """
     settings, own = context.settings, context.myself.ip
     is_known = own and context.has_seen_own_ip and not (context.announced_ip or is_loopback(own))
     return own if (settings.seeds or settings.resolve_hostnames) and is_known and is_loopback(ip) else ip

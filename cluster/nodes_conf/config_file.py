@@ -34,7 +34,7 @@ from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
 from shoal.cluster.state.markers import (
-    Keeping,
+    Persistence,
     SavedPosition,
     parse_position,
 )
@@ -55,7 +55,7 @@ T = TypeVar("T")
 
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
-_POSITIONS = {Keeping.AOF: "durableAof", Keeping.SHUTDOWN: "durableShutdown"}
+_POSITIONS = {Persistence.AOF: "durableAof", Persistence.SHUTDOWN: "durableShutdown"}
 """In durable mode, one of these may follow the other variables. See completeness.py."""
 
 _HANDOFFS = "shoal-handoffs/"
@@ -144,8 +144,8 @@ def format_config(saved: SavedConfig, *, tls_cluster: bool = False) -> bytes:
         if getattr(saved, row.written_with or key) != getattr(defaults, row.written_with or key):
             variables += f" {row.name} {row.format(getattr(saved, key))}"
     if saved.saved_position is not None:
-        keeping, (term, sequence) = saved.saved_position
-        variables += f" {_POSITIONS[keeping]} {term}/{sequence}"
+        persistence, (term, sequence) = saved.saved_position
+        variables += f" {_POSITIONS[persistence]} {term}/{sequence}"
     lines.append(variables + "\n")
     return "\n".join(lines).encode("ascii")
 
@@ -275,10 +275,13 @@ def _variable(text: str, name: str, parse: Callable[[str], T]) -> T | None:
 
 
 def _saved_position(text: str) -> SavedPosition | None:
-    """In a file without its last newline, digits may be missing, and old data would reach the position."""
-    for keeping, name in _POSITIONS.items():
+    """Parse the saved position of durable mode, if the file has one that can be trusted.
+
+    In a file without its last newline, digits may be missing, and old data would reach the position.
+    """
+    for persistence, name in _POSITIONS.items():
         if text.endswith("\n") and (position := _variable(text, name, parse_position)) is not None:
-            return SavedPosition(keeping, position)
+            return SavedPosition(persistence, position)
     return None
 
 

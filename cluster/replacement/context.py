@@ -14,7 +14,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(slots=True)
 class Vacancy:
-    """A primary's talk with whichever node has a lost node's address."""
+    """A primary's connection to whichever node has a lost node's address."""
 
     link: int = 0
     address: FormerAddress | None = None

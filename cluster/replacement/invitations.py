@@ -13,8 +13,8 @@ INVITATION, ANSWER = 0, 1
 """The kinds of that message. An answer is the reason for a refusal, or empty."""
 
 
-class Standing(StrEnum):
-    """What the node at a lost node's address is to the primary."""
+class Membership(StrEnum):
+    """How the node at a lost node's address relates to the cluster."""
 
     STRANGER = "stranger"
     JOINED = "joined"
@@ -29,7 +29,7 @@ class Invitation(NamedTuple):
     """Offers the place of the `lost` nodes to `occupant`, and says what that takes."""
 
     occupant: str
-    standing: Standing
+    membership: Membership
     lost: frozenset[str]
     """There are several if a replacement was lost too before it had the data."""
     hostname: str
@@ -44,22 +44,22 @@ class Invitation(NamedTuple):
     tls_replication: bool
 
     def encode(self) -> bytes:
-        place = self.occupant, self.standing, format_ids(self.lost), self.hostname, self.shard
+        place = self.occupant, self.membership, format_ids(self.lost), self.hostname, self.shard
         numbers = self.databases, self.durable_replicas
         flags = self.has_data, self.replicas_vote, self.tls_replication
         return " ".join(map(str, (*place, self.sentinel_name, *numbers, *map(int, flags)))).encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> Invitation:
-        """Raises ValueError. Later versions may add fields."""
+        """Parse an invitation, ignoring fields that later versions may add. Raises ValueError."""
         if not (text := payload.decode("ascii")).isprintable():
             raise ValueError("an invitation has control characters")
-        occupant, standing, lost, hostname, shard, name, *rest = text.split(" ")
+        occupant, membership, lost, hostname, shard, name, *rest = text.split(" ")
         databases, durable_replicas, has_data, replicas_vote, tls_replication = map(parse_number, rest[:5])
         (shard,) = parse_ids(shard)
         return cls(
             occupant,
-            Standing(standing),
+            Membership(membership),
             parse_ids(lost),
             hostname,
             shard,

@@ -22,7 +22,7 @@ from shoal.cluster.effects import Level, TryLogin
 from shoal.cluster.events import LoginTried
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.replacement.context import Newcomer, ReplacementContext
-from shoal.cluster.replacement.invitations import ANSWER, MODULE_ID, Invitation, Standing
+from shoal.cluster.replacement.invitations import ANSWER, MODULE_ID, Invitation, Membership
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
@@ -37,31 +37,37 @@ LOGIN_EVERY_MS = 1000
 def receive_invitation(
     context: ReplacementContext, message: Module, header: Header, link: Link, peer_ip: str
 ) -> None:
-    """Every answer has our id, so an invitation for another node is followed by one for us."""
+    """Accept or refuse an invitation, and answer it.
+
+    Every answer has our id, so an invitation for another node is followed by one for us.
+    """
     try:
         invitation = Invitation.decode(message.payload)
     except ValueError:
         return
     me, reason = context.myself, ""
     if invitation.occupant == me.id:
-        reason = _why_not_free(context, invitation) or _why_unfit(context, invitation)
-        if not reason and invitation.standing is Standing.STRANGER:
-            reason = _apply(context, invitation, header, header.ip or peer_ip)
+        reason = _why_unavailable(context, invitation) or _why_misconfigured(context, invitation)
+        if not reason and invitation.membership is Membership.STRANGER:
+            reason = _log_in_or_join(context, invitation, header, header.ip or peer_ip)
         elif not reason and (me.is_witness or me.shard_id == invitation.shard):
-            _record(context, invitation)  # an operator may have been quicker, and has chosen the role
+            _save_replaced_ids(
+                context, invitation
+            )  # an operator may have been quicker, and has chosen the role
         if reason and reason != context.newcomer.obstacle:
             context.log(Level.WARNING, f"This node cannot replace {_names(invitation.lost)}: {reason}.")
         context.newcomer.obstacle = reason
     context.send(link, Module(context.header(), MODULE_ID, ANSWER, reason.encode("ascii", "replace")))
 
 
-def _why_not_free(context: Context, invitation: Invitation) -> str:
-    view, standing = context.view, invitation.standing
-    if standing is Standing.REMOVED:
+def _why_unavailable(context: Context, invitation: Invitation) -> str:
+    """Explain why this node is in use or must stay out. Empty if it is free to join."""
+    view, membership = context.view, invitation.membership
+    if membership is Membership.REMOVED:
         return "it was removed with CLUSTER FORGET"
-    if standing is Standing.JOINED or view.replaces & invitation.lost:
+    if membership is Membership.JOINED or view.replaces & invitation.lost:
         return ""
-    if standing is Standing.MOVED:
+    if membership is Membership.MOVED:
         return "it is another member, which has moved to that address"
     if view.was_reset:
         return "it was reset with CLUSTER RESET"
@@ -69,6 +75,7 @@ def _why_not_free(context: Context, invitation: Invitation) -> str:
 
 
 def what_it_would_lose(context: Context) -> str:
+    """Name the data that a full sync would delete here. Empty if there is none."""
     if not context.dataset.is_empty():
         return "it has keys"
     if context.myself.slot_count or context.view.importing or context.view.handoffs:
@@ -76,7 +83,8 @@ def what_it_would_lose(context: Context) -> str:
     return "it has functions or indexes" if context.dataset.has_definitions() else ""
 
 
-def _why_unfit(context: Context, invitation: Invitation) -> str:
+def _why_misconfigured(context: Context, invitation: Invitation) -> str:
+    """Name a directive that this node needs for the offered place. Empty if it has all."""
     settings = context.settings
     if not settings.replaces_lost_nodes:
         return "it lacks cluster-single-shard yes"
@@ -99,8 +107,8 @@ def _why_unfit(context: Context, invitation: Invitation) -> str:
     return ""
 
 
-def _apply(context: ReplacementContext, invitation: Invitation, header: Header, ip: str) -> str:
-    """Log in, or join if that has worked. Returns what was wrong with the last login."""
+def _log_in_or_join(context: ReplacementContext, invitation: Invitation, header: Header, ip: str) -> str:
+    """Test our login at the primary, or join once that has worked. Return the last login error."""
     state = context.newcomer
     primary = Node(header.sender, context.now_ms, ip, shard_id=invitation.shard, is_primary=True)
     links.learn_ports(context, primary, header.port, header.bus_port, header.secondary_port)
@@ -114,14 +122,18 @@ def _apply(context: ReplacementContext, invitation: Invitation, header: Header, 
 
 
 def on_login_tried(context: ReplacementContext, event: LoginTried) -> None:
+    """Record the result of a trial login at the inviting primary."""
     state = context.newcomer
     state.accepted_by = "" if event.problem else event.node
     state.login_problem = event.problem and f"it cannot log in to the primary: {event.problem}"
 
 
 def _join(context: ReplacementContext, invitation: Invitation, primary: Node) -> None:
-    """One save has the record and the role, so the members never know us as a primary."""
-    _record(context, invitation)
+    """Add the primary to our view, and become its replica unless we replace a witness.
+
+    One save has the record and the role, so the members never know us as a primary.
+    """
+    _save_replaced_ids(context, invitation)
     if len(context.view.nodes) == 1:
         context.view.add(primary)
         links.connect(context, primary)
@@ -130,7 +142,8 @@ def _join(context: ReplacementContext, invitation: Invitation, primary: Node) ->
             ownership.become_replica(context, primary)
 
 
-def _record(context: ReplacementContext, invitation: Invitation) -> None:
+def _save_replaced_ids(context: ReplacementContext, invitation: Invitation) -> None:
+    """Save the IDs of the lost nodes that we replace."""
     view = context.view
     if new := {
         node_id for node_id in invitation.lost - view.replaces if not gossip.is_forgotten(context, node_id)
@@ -147,7 +160,10 @@ def _names(ids: frozenset[str]) -> str:
 
 
 def reset(context: ReplacementContext) -> None:
-    """CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk."""
+    """Stop replacing nodes, and refuse further invitations.
+
+    CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk.
+    """
     context.view.replaces, context.view.was_reset = frozenset(), context.settings.replaces_lost_nodes
     context.newcomer = Newcomer()
 
@@ -156,7 +172,7 @@ def reset(context: ReplacementContext) -> None:
 
 
 def advance(context: ReplacementContext) -> None:
-    """Runs in each sweep."""
+    """Have the replaced nodes forgotten once we are ready, unless they return. Runs in each sweep."""
     view = context.view
     if view.was_reset and any(not node.handshake for node in view.others()):
         view.was_reset = False
@@ -164,16 +180,17 @@ def advance(context: ReplacementContext) -> None:
     if not view.replaces:
         return
     known = [view.nodes[node_id] for node_id in sorted(view.replaces & view.nodes.keys())]
-    if returned := {node.id for node in known if node.pong_received_ms and not _is_silent(node)}:
+    if returned := {node.id for node in known if node.pong_received_ms and not _is_unresponsive(node)}:
         view.replaces -= returned
         context.persist()
     elif _is_ready(context) and all(_may_forget(context, node) for node in known):
         for node in known:
             gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
-        _tell_others(context)
+        _spread_forget(context)
 
 
-def _is_silent(node: Node) -> bool:
+def _is_unresponsive(node: Node) -> bool:
+    """Whether the node is not working, or has yet to answer a ping."""
     return not node.is_working or bool(node.ping_sent_ms)
 
 
@@ -191,8 +208,11 @@ def _is_ready(context: Context) -> bool:
     return bool(owners) and (not context.takes_part_in_voting or any(knows_our_status))
 
 
-def _tell_others(context: ReplacementContext) -> None:
-    """A node ignores our gossip until it knows us, so each is told again once it has shown that."""
+def _spread_forget(context: ReplacementContext) -> None:
+    """Tell each member to forget the replaced nodes, and finish once all were told.
+
+    A node ignores our gossip until it knows us, so each is told again once it has shown that.
+    """
     view, told = context.view, context.newcomer.told
     for node_id in sorted(view.replaces):
         if not gossip.is_forgotten(context, node_id):
@@ -201,7 +221,7 @@ def _tell_others(context: ReplacementContext) -> None:
         view.forgotten_until_ms[node_id] = context.now_ms + max(context.settings.blacklist_ttl_s, 2) * 1000
     untold = [node for node in view.others() if not node.handshake and node.id not in told]
     for node in untold:
-        if node.knows_us and node.inbound_link in view.links and not _is_silent(node):
+        if node.knows_us and node.inbound_link in view.links and not _is_unresponsive(node):
             for node_id in view.replaces:
                 context.forgotten_sent_to.get(node_id, set()).discard(node.id)
             gossip.send_ping(context, node)

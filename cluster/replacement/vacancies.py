@@ -18,7 +18,7 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.replacement.context import ReplacementContext, Vacancy
-from shoal.cluster.replacement.invitations import INVITATION, MODULE_ID, Invitation, Standing
+from shoal.cluster.replacement.invitations import INVITATION, MODULE_ID, Invitation, Membership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.history import Kind
@@ -31,14 +31,14 @@ NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
 
 
 def advance(context: ReplacementContext) -> None:
-    """Runs in each sweep."""
+    """Invite the occupants of lost nodes' addresses, and drop obsolete invitations. Runs in each sweep."""
     view = context.view
     for node_id, vacancy in list(context.vacancies.items()):
         node = view.nodes.get(node_id)
         if node is None or not node.is_failing:
-            links.hang_up(context, context.vacancies.pop(node_id).link)
+            links.close_link(context, context.vacancies.pop(node_id).link)
         elif node.former_address != vacancy.address or not _is_our_vacancy(context, node):
-            links.hang_up(context, vacancy.link)
+            links.close_link(context, vacancy.link)
     for node in view.others():
         if node.former_address is not None and _is_our_vacancy(context, node):
             vacancy = context.vacancies.setdefault(node.id, Vacancy())
@@ -46,9 +46,12 @@ def advance(context: ReplacementContext) -> None:
 
 
 def _is_our_vacancy(context: Context, node: Node) -> bool:
-    """A witness is in no shard, so the working primary with the smallest id stands in."""
+    """Whether `node` needs a replacement, and this primary is the one to invite it.
+
+    A witness is in no shard, so the working primary with the smallest id stands in.
+    """
     view, me = context.view, context.myself
-    if not _is_gone(node) or not me.owns_slots or view.spares_replicas:
+    if not _is_replaceable(node) or not me.owns_slots or view.refuses_psync:
         return False
     owner = Shard.of(view, node).owner
     if owner is None:
@@ -56,11 +59,13 @@ def _is_our_vacancy(context: Context, node: Node) -> bool:
     return owner is me
 
 
-def _is_gone(node: Node) -> bool:
+def _is_replaceable(node: Node) -> bool:
+    """Whether the node is failing, and no failover has yet to take its slots."""
     return node.is_failing and not node.slot_count
 
 
 def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacancy) -> None:
+    """Keep a link to the lost node's address open, and repeat the invitation on it."""
     link = context.view.links.get(vacancy.link)
     if link is None:
         vacancy.link = links.dial(context, lost.id, address.ip, address.bus_port).id
@@ -68,7 +73,7 @@ def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacan
     elif context.now_ms - vacancy.heard_ms > links.handshake_timeout_ms(context):
         if link.connected and not link.has_input:
             _log_refusal(context, lost, vacancy, NO_ANSWER)
-        links.hang_up(context, vacancy.link)
+        links.close_link(context, vacancy.link)
     elif link.connected and context.now_ms >= vacancy.sent_ms + REPEAT_MS:
         vacancy.sent_ms = context.now_ms
         payload = _invitation(context, lost, vacancy).encode()
@@ -76,17 +81,22 @@ def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacan
 
 
 def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
+    """Build the invitation. It also names earlier nodes that were lost at the same address."""
     view, settings, occupant = context.view, context.settings, vacancy.occupant or lost.taken_by
     if occupant in view.nodes:
-        standing = Standing.JOINED if occupant == lost.taken_by else Standing.MOVED
+        membership = Membership.JOINED if occupant == lost.taken_by else Membership.MOVED
     elif occupant == vacancy.removed or gossip.is_forgotten(context, occupant):
-        standing, vacancy.removed = Standing.REMOVED, occupant
+        membership, vacancy.removed = Membership.REMOVED, occupant
     else:
-        standing = Standing.STRANGER
-    earlier = (node for node in view.others() if _is_gone(node) and _place_of(node) == _place_of(lost))
+        membership = Membership.STRANGER
+    earlier = (
+        node
+        for node in view.others()
+        if _is_replaceable(node) and _stable_address(node) == _stable_address(lost)
+    )
     return Invitation(
         occupant,
-        standing,
+        membership,
         frozenset({lost.id, *(node.id for node in earlier if node.id != occupant)}),
         lost.hostname,
         context.myself.shard_id,
@@ -99,13 +109,14 @@ def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
     )
 
 
-def _place_of(node: Node) -> tuple[str, int]:
-    """What a node's supervisor gives to its successor."""
+def _stable_address(node: Node) -> tuple[str, int]:
+    """Return the hostname or IP address, and the bus port, that a replacement would inherit."""
     address = node.former_address or node
     return node.hostname or address.ip, address.bus_port
 
 
 def receive_answer(context: ReplacementContext, message: Module, sender_id: str, link: Link) -> None:
+    """Record which node has answered an invitation, and log its refusal, if any."""
     for node_id, vacancy in context.vacancies.items():
         if vacancy.link == link.id and (lost := context.view.nodes.get(node_id)) is not None:
             vacancy.heard_ms, vacancy.occupant = context.now_ms, sender_id

@@ -12,8 +12,8 @@ from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class Wish:
-    """A client has sent SENTINEL FAILOVER to some node, to have `primary` replaced."""
+class FailoverIntent:
+    """A SENTINEL FAILOVER that any node has received. It serves to deduplicate the client's other requests."""
 
     primary: str
     until_ms: int
@@ -37,7 +37,7 @@ class FailoverRequest:
 class SentinelState:
     """The failover that a client has requested from any node, and the request that this node has received."""
 
-    wish: Wish | None = None
+    intent: FailoverIntent | None = None
     request: FailoverRequest | None = None
 
 

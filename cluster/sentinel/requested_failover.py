@@ -20,7 +20,7 @@ from __future__ import annotations
 from shoal.cluster.effects import AnswerAdmin, AnswerFailover
 from shoal.cluster.failover import manual_failover, successors
 from shoal.cluster.health import reports
-from shoal.cluster.sentinel.context import FailoverRequest, SentinelContext, Wish
+from shoal.cluster.sentinel.context import FailoverIntent, FailoverRequest, SentinelContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.view import Node
@@ -39,35 +39,39 @@ TIMED_OUT = "ERR The failover has timed out. See the log of the replicas"
 
 
 def begin(context: SentinelContext, primary: Node) -> AnswerAdmin:
-    """Refuse at once what cannot work. After any other answer, `AnswerFailover` follows."""
+    """Start a SENTINEL FAILOVER by asking all nodes for their reports.
+
+    Refuse at once what cannot work. After any other answer, `AnswerFailover` follows.
+    """
     state = context.sentinel
-    if state.request is not None or (context.manual.active and state.wish is None):
+    if state.request is not None or (context.manual.active and state.intent is None):
         return AnswerAdmin(IN_PROGRESS, is_error=True)
-    if state.wish is not None and state.wish.is_fulfilled and not state.wish.was_asked_here:
-        state.wish.was_asked_here = True
+    if state.intent is not None and state.intent.is_fulfilled and not state.intent.was_asked_here:
+        state.intent.was_asked_here = True
         context.emit(AnswerFailover())
         return AnswerAdmin()
     if isinstance(refusal := _choose(context, primary, successors.reachable_nodes(context)), str):
         return AnswerAdmin(refusal, is_error=True)
     state.request = FailoverRequest(primary, context.now_ms + ANSWER_MS)
-    _note_wish(context, primary.id).was_asked_here = True
+    _record_intent(context, primary.id).was_asked_here = True
     context.broadcast(reports.message_about(context, MessageKind.QUESTION, primary))
     return AnswerAdmin()
 
 
-def _note_wish(context: SentinelContext, primary: str) -> Wish:
+def _record_intent(context: SentinelContext, primary: str) -> FailoverIntent:
+    """Remember that a client wants this primary replaced, or extend the deadline for that."""
     state = context.sentinel
-    if state.wish is None or state.wish.primary != primary or _is_back(context, state.wish):
-        state.wish = Wish(primary, 0)
-    if not state.wish.is_fulfilled:
-        state.wish.until_ms = context.now_ms + 2 * ANSWER_MS + context.settings.manual_failover_timeout_ms
-    return state.wish
+    if state.intent is None or state.intent.primary != primary or _is_back(context, state.intent):
+        state.intent = FailoverIntent(primary, 0)
+    if not state.intent.is_fulfilled:
+        state.intent.until_ms = context.now_ms + 2 * ANSWER_MS + context.settings.manual_failover_timeout_ms
+    return state.intent
 
 
-def _is_back(context: Context, wish: Wish) -> bool:
+def _is_back(context: Context, intent: FailoverIntent) -> bool:
     """Whether the primary that was replaced has its slots again."""
     owner = context.view.slot_owner[0]
-    return wish.is_fulfilled and owner is not None and owner.id == wish.primary
+    return intent.is_fulfilled and owner is not None and owner.id == intent.primary
 
 
 def record_report(context: SentinelContext, sender: Node) -> None:
@@ -78,18 +82,18 @@ def record_report(context: SentinelContext, sender: Node) -> None:
 
 def receive_question(context: SentinelContext, sender: Node, primary: Node) -> None:
     """Note that a client has asked `sender` to replace `primary`, and reply with a fresh report."""
-    _note_wish(context, primary.id)
+    _record_intent(context, primary.id)
     reports.send(context, sender)
 
 
 def advance(context: SentinelContext) -> None:
-    """Runs after every event."""
+    """Expire the intent, and continue or answer our pending request. Runs after every event."""
     state, owner = context.sentinel, context.view.slot_owner[0]
-    if (wish := state.wish) is not None:
-        if not wish.is_fulfilled and owner is not None and owner.id != wish.primary:
-            wish.is_fulfilled, wish.until_ms = True, context.now_ms + SAME_REQUEST_MS
-        if context.now_ms >= wish.until_ms:
-            state.wish = None
+    if (intent := state.intent) is not None:
+        if not intent.is_fulfilled and owner is not None and owner.id != intent.primary:
+            intent.is_fulfilled, intent.until_ms = True, context.now_ms + SAME_REQUEST_MS
+        if context.now_ms >= intent.until_ms:
+            state.intent = None
     if (request := state.request) is None:
         return
     if owner not in (None, request.primary):
@@ -106,7 +110,10 @@ def _answer(context: SentinelContext, error: str = "") -> None:
 
 
 def _choose_when_answered(context: SentinelContext, request: FailoverRequest) -> None:
-    """A node that never reports counts while it is connected."""
+    """Choose the successor and start its failover, once all reports are in or overdue.
+
+    A node that never reports counts while it is connected.
+    """
     expected = [node for node in successors.reachable_nodes(context) if node.connected]
     present = [
         node
@@ -152,8 +159,11 @@ def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
 
 
 def hand_over(context: SentinelContext, replica: Node) -> None:
-    """On the primary. Under load, two nodes may see different offsets and make different choices."""
-    wish = _note_wish(context, context.myself.id) if replica.primary is context.myself else None
-    if wish is not None and not context.manual.active and context.now_ms >= wish.next_choice_ms:
-        wish.next_choice_ms = context.now_ms + ANSWER_MS
+    """On the primary: ask the chosen replica to take over, unless another was just asked.
+
+    Under load, two nodes may see different offsets and make different choices.
+    """
+    intent = _record_intent(context, context.myself.id) if replica.primary is context.myself else None
+    if intent is not None and not context.manual.active and context.now_ms >= intent.next_choice_ms:
+        intent.next_choice_ms = context.now_ms + ANSWER_MS
         manual_failover.ask_to_take_over(context, replica)

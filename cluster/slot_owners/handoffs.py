@@ -55,22 +55,24 @@ def refuse_if_recorded(context: Context, slots: int) -> None:
 
 
 def handle(context: SlotContext, event: HandoffEvent) -> None:
+    """Apply the server's change to the handoff records, or its claim of their slots."""
     match event:
         case RecordHandoff(handoff):
-            _record(context, handoff)
+            _save_record(context, handoff)
         case DropHandoff(name):
-            _drop(context, name)
+            _drop_record(context, name)
         case HandoffsCopied(handoffs):
             drop_all(context)
             for handoff in handoffs:
-                _record(context, handoff)
+                _save_record(context, handoff)
         case ClaimSlots(slots):
             epochs.set_own(context, epochs.next_epoch(context))
             context.view.assign(slots, context.myself)
             open_slots.drop_stale_marks(context)
 
 
-def _record(context: SlotContext, handoff: Handoff) -> None:
+def _save_record(context: SlotContext, handoff: Handoff) -> None:
+    """Add or replace a handoff record durably."""
     if not context.view.handoffs:
         context.announced_slots = context.myself.shard_primary.slot_bits
     context.view.handoffs[handoff.name] = handoff
@@ -79,7 +81,8 @@ def _record(context: SlotContext, handoff: Handoff) -> None:
     context.persist(fsync=True)
 
 
-def _drop(context: SlotContext, name: str) -> None:
+def _drop_record(context: SlotContext, name: str) -> None:
+    """Delete a handoff record durably."""
     context.view.handoffs.pop(name, None)
     if not context.view.handoffs:
         context.last_headers.clear()
@@ -89,7 +92,7 @@ def _drop(context: SlotContext, name: str) -> None:
 
 def drop_all(context: SlotContext) -> None:
     for name in list(context.view.handoffs):
-        _drop(context, name)
+        _drop_record(context, name)
 
 
 # Claims
@@ -168,29 +171,31 @@ def advance(context: SlotContext) -> None:
                 _advance_target(context, handoff)
         if context.asked_epoch != context.view.current_epoch:  # replies to earlier pings may not count
             context.asked_epoch = context.view.current_epoch
-            for node in _awaited(context):
+            for node in _awaited_nodes(context):
                 gossip.send_ping(context, node)
 
 
 def _advance_source(context: SlotContext, handoff: Handoff) -> None:
+    """Move to GIVEN when the target has claimed the slots, and to TRIMMING when both shards know that."""
     view = context.view
     if peer_shard(view, handoff).primary in (None, view.myself):
-        keepers.agree(context, outdated_handoffs.news_for_record(context, handoff))
+        keepers.agree(context, outdated_handoffs.record_update(context, handoff))
     if handoff.stage is Stage.LEAVING:
         if handoff.slots & peer_shard(view, handoff).slots:
             handoff = replace(handoff, stage=Stage.GIVEN)
-            _record(context, handoff)
+            _save_record(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
     if _has_moved(view, handoff) and not _uninformed(context, handoff):
-        _record(context, replace(handoff, stage=Stage.TRIMMING))
+        _save_record(context, replace(handoff, stage=Stage.TRIMMING))
 
 
 def _advance_target(context: SlotContext, handoff: Handoff) -> None:
+    """Defend our claim with a new epoch if necessary, and drop the record when both shards know the owner."""
     view = context.view
     if _exclude_reassigned(context, handoff) or _exclude_returned(context, handoff):
         return
-    keepers.agree(context, outdated_handoffs.news_for_record(context, handoff))
+    keepers.agree(context, outdated_handoffs.record_update(context, handoff))
     if not _has_moved(view, handoff):
         return
     is_known = not _uninformed(context, handoff)
@@ -200,10 +205,11 @@ def _advance_target(context: SlotContext, handoff: Handoff) -> None:
             return
         epochs.set_own(context, epochs.next_epoch(context))
     if is_known:
-        _drop(context, handoff.name)
+        _drop_record(context, handoff.name)
 
 
 def _must_defend(context: SlotContext, handoff: Handoff) -> bool:
+    """Whether the source still has the handoff open, with a config epoch that is not below ours."""
     source = outdated_handoffs.source_of(context.view, handoff)
     if source is None or outdated_handoffs.is_closed(context, handoff):
         return False
@@ -239,7 +245,7 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
     if source is None or not returned or not outdated_handoffs.is_closed(context, handoff):
         return False
     if returned & ~own_shard(context.view).slots & ~context.view.importing_bits == handoff.slots:
-        _record(context, replace(handoff, stage=Stage.DISCARDING))
+        _save_record(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)
         gossip.send_ping(context, source)  # its next claim counts
@@ -247,15 +253,17 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
 
 
 def _exclude(context: SlotContext, handoff: Handoff, slots: int) -> None:
+    """Remove slots from a handoff, and keep any of their keys for a repair."""
     if slots == handoff.slots:
-        _drop(context, handoff.name)
+        _drop_record(context, handoff.name)
     else:
-        _record(context, replace(handoff, slots=handoff.slots & ~slots))
+        _save_record(context, replace(handoff, slots=handoff.slots & ~slots))
     for owner in context.view.others():
         open_slots.keep_lost_keys(context, owner, slots & owner.slot_bits)
 
 
 def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether all slots of the handoff have changed their owner in our view."""
     if handoff.stage is Stage.GIVEN:
         return not handoff.slots & (view.myself.slot_bits | ~view.assigned_bits)
     return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.slot_bits
@@ -300,7 +308,7 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
         header = context.last_headers.get(node.id)
         if header is None or header.current_epoch < epoch:
             return False
-        if handoff.is_export and node is peer and outdated_handoffs.needs_our_word(view, header):
+        if handoff.is_export and node is peer and outdated_handoffs.needs_confirmation(view, header):
             return False
         return bitmap_to_bits(header.slots) & moved == (moved if node in target else 0)
 
@@ -309,12 +317,13 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
 
 def ping_uninformed(context: SlotContext) -> None:
     """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
-    for node in _awaited(context):
+    for node in _awaited_nodes(context):
         if not node.ping_sent_ms:
             gossip.send_ping(context, node)
 
 
-def _awaited(context: SlotContext) -> list[Node]:
+def _awaited_nodes(context: SlotContext) -> list[Node]:
+    """Return the nodes from which any of our handoffs needs a fresh header."""
     view = context.view
     nodes: list[Node] = []
     for handoff in view.handoffs.values() if view.myself.is_primary else ():

@@ -1,7 +1,7 @@
 """A primary whose nodes.conf does not know of its slots is replaced by a replica.
 
 How it arises: a volume is restored from a time when the node was a replica or a spare, or had other slots.
-Why it matters: the node answers, so it does not fail. If we took its word for its role, its slots would have
+Why it matters: the node answers, so it does not fail. If we believed its reported role, its slots would have
 no owner. Its replicas have the data, but would follow it in a circle, or into another shard.
 The rule: while a node has slots and replicas in our view, we ignore these reports:
 - It is a replica in the same shard, but its primary has no greater config epoch, as a successor would.
@@ -9,7 +9,7 @@ The rule: while a node has slots and replicas in our view, we ignore these repor
   only when others have claimed all its slots.
 Once such a report is certainly not a late packet, its replicas run for election. With a layout, if they
 are all gone for good and the node has data of the same shard, an UPDATE gives it its slots again.
-Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then the node's word counts.
+Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then its reports count.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
 
 
 def _is_impossible(view: ClusterView, sender: Node, message: Ping) -> bool:
+    """Whether no failover or migration explains the role and the slots that the sender reports."""
     header, owned = message.header, sender.slot_bits & ~view.unclaimed_bits
     if header.replica_of is None:
         is_older = view.spec is not None and header.config_epoch < sender.config_epoch
@@ -58,20 +59,27 @@ def _is_impossible(view: ClusterView, sender: Node, message: Ping) -> bool:
 
 
 def must_be_replaced(primary: Node | None) -> bool:
+    """Whether this primary has certainly forgotten the slots that it still owns."""
     if primary is None or not primary.has_old_files:
         return False
     return primary.owns_slots and primary.doubted_epoch == primary.config_epoch
 
 
 def vote_of(context: Context, primary: Node) -> set[str]:
-    """It does not know that it votes. Its only replica has no rival, and may count that vote if it must."""
+    """Return the implied vote of a primary with old files, if no majority is possible without it.
+
+    The primary does not know that it votes. Its only replica has no rival, and so may count that vote.
+    """
     if not must_be_replaced(primary) or primary.replicas != [context.myself]:
         return set()
     return set() if context.view.is_majority_where(lambda node: node is not primary) else {primary.id}
 
 
 def receive_own_update(context: Context, update: Update) -> None:
-    """Only old files make another node know a greater config epoch of ours than we do."""
+    """Take back our slots if an UPDATE shows that we have forgotten them.
+
+    Only old files make another node know a greater config epoch of ours than we do.
+    """
     me = context.myself
     is_news = me.config_epoch < update.config_epoch >= me.shard_primary.config_epoch
     if is_news and me.is_replica and context.view.spec is not None and context.has_shard_data:

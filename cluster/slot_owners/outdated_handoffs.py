@@ -4,12 +4,12 @@ How it arises: the target's primary fails with an ACCEPTED record. Its successor
 later the slots move on, or back to the source. Then the old primary returns.
 Why it matters: its new epoch would win the slots, with the keys as they were when it failed. Their owner
 cannot always object, because it may be down, or have joined since.
-The rule: once any epoch has begun since the grant, the target needs the source's word, given in the current
-epoch, that the handoff is still open. The source keeps it open until the target outranks it. A node that
-may have been replaced neither gives that word nor acts on it.
+The rule: once any epoch has begun since the grant, the source must confirm, in the current epoch,
+that the handoff is still open. The source keeps it open until the target outranks it. A node that
+may have been replaced neither gives that confirmation nor acts on it.
 Why it ends: a ping tells a node our epoch, so its reply counts.
 
-A source cannot give its word if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
+A source cannot confirm it if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
 replica that was down at the end and is elected later. The target then hears from all nodes that are not
 marked FAIL. A cluster with a layout closes that gap: its record has the latest migration of each slot.
 """
@@ -30,7 +30,7 @@ from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import keepers
 
 
-def needs_our_word(view: ClusterView, target: Header) -> bool:
+def needs_confirmation(view: ClusterView, target: Header) -> bool:
     """On the source: whether the target has yet to take an epoch above ours."""
     return MessageFlag.IMPORTING in target.message_flags and target.config_epoch <= view.myself.config_epoch
 
@@ -52,8 +52,11 @@ def may_take_epoch(context: SlotContext, handoff: Handoff) -> bool:
     return view.myself.config_epoch > handoff.epoch
 
 
-def news_for_record(context: Context, handoff: Handoff) -> Record:
-    """With our epoch in it, a migration that we do not hear of takes a greater one."""
+def record_update(context: Context, handoff: Handoff) -> Record:
+    """Return the update of the cluster record that must be agreed before we claim the slots.
+
+    With our epoch in it, a migration that we do not hear of takes a greater one.
+    """
     me = context.myself
     slots = 0 if handoff.is_export else handoff.slots & ~me.slot_bits
     moves = (Move(handoff.epoch, me.config_epoch, handoff.peer_shard, slots),) if slots else ()
@@ -70,7 +73,7 @@ def is_latest(context: SlotContext, handoff: Handoff) -> bool:
         source = me.shard_id
     else:
         source = handoff.peer_shard if _source_says(context, handoff, MessageFlag.EXPORTING) else ""
-    if not keepers.is_agreed(context, news_for_record(context, handoff)):
+    if not keepers.is_agreed(context, record_update(context, handoff)):
         return False
     return not is_fenced(context.view.record, handoff, me.config_epoch, source)
 
@@ -85,7 +88,10 @@ def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_sourc
 
 
 def may_resolve_collision(context: SlotContext) -> bool:
-    """The epoch that ends a collision counts for the slots of our records too."""
+    """Whether all our accepted handoffs allow a new epoch.
+
+    The epoch that ends a collision counts for the slots of our records too.
+    """
     records = context.view.handoffs.values()
     return all(may_take_epoch(context, each) for each in records if each.stage is Stage.ACCEPTED)
 
@@ -115,13 +121,17 @@ def is_closed(context: SlotContext, handoff: Handoff) -> bool:
 
 
 def claimed_by_source(context: SlotContext, handoff: Handoff) -> int:
-    """Until we hear from the source, it may claim all of the slots."""
+    """Return the slots of the handoff that the source still claims.
+
+    Until we hear from the source, it may claim all of the slots.
+    """
     if (header := _header_of_source(context, handoff)) is not None:
         return handoff.slots & bitmap_to_bits(header.slots)
     return 0 if source_of(context.view, handoff) is None else handoff.slots
 
 
 def _is_open(context: SlotContext, handoff: Handoff) -> bool:
+    """Whether the source confirms the handoff, or still claims all of its slots."""
     is_exporting = _source_says(context, handoff, MessageFlag.EXPORTING)
     return is_exporting or claimed_by_source(context, handoff) == handoff.slots
 
@@ -132,7 +142,7 @@ def _source_says(context: SlotContext, handoff: Handoff, flag: MessageFlag) -> b
 
 
 def source_of(view: ClusterView, handoff: Handoff) -> Node | None:
-    """None if it was forgotten, or has joined our shard."""
+    """Return the source's current primary, or None if it was forgotten or has joined our shard."""
     source = peer_shard(view, handoff).acting_primary
     return None if source is None or source in own_shard(view) else source
 

@@ -99,6 +99,7 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
 
 
 def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
+    """Mark the slots of `owner` that are missing from its claim."""
     dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
     if dropped:
         context.view.unclaimed_bits |= dropped
@@ -413,7 +414,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         context.has_shard_data, view.awaits_copy, view.former_shards = False, True, frozenset()
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
-    elif view.spares_replicas:
+    elif view.refuses_psync:
         context.has_shard_data, view.awaits_copy = False, True  # we restarted empty
     view.make_replica(me, primary)
     links.end_silence(context)

@@ -21,12 +21,13 @@ from shoal.cluster.state.view import Node, Release
 
 
 def begin(context: Context, slot: int, target: Node) -> None:
+    """Start to release a slot, by asking the target for its claim."""
     release = context.view.releases[slot] = Release(target, context.now_ms + handshake_timeout_ms(context))
-    _ask(context, release)
+    _ping_target(context, release)
 
 
 def advance(context: SlotContext) -> None:
-    """Runs after every event."""
+    """Finish the releases that are answered, obsolete or overdue. Runs after every event."""
     view = context.view
     for slot, release in list(view.releases.items()):
         is_wanted = (
@@ -41,11 +42,14 @@ def advance(context: SlotContext) -> None:
             if is_wanted and is_answered:
                 ownership.reassign_slots(context, release.target, 1 << slot)
         elif release.link is not release.target.link:
-            _ask(context, release)
+            _ping_target(context, release)
 
 
-def _ask(context: Context, release: Release) -> None:
-    """The answer to an earlier ping does not count: it may be older than the target's claim."""
+def _ping_target(context: Context, release: Release) -> None:
+    """Ping the target, and remember which PONG to wait for.
+
+    The answer to an earlier ping does not count: it may be older than the target's claim.
+    """
     link = release.target.link
     if link is not None and link.connected:
         gossip.send_ping(context, release.target)

@@ -113,6 +113,7 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
 
 
 def _give_away(context: SlotContext, slot: int, node: Node, *, may_wait: bool) -> None:
+    """Release an empty slot to `node`. With `may_wait`, ask for that node's claim first."""
     if context.dataset.count_keys_in_slot(slot):
         raise AdminError(
             f"Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
@@ -126,6 +127,7 @@ def _give_away(context: SlotContext, slot: int, node: Node, *, may_wait: bool) -
 
 
 def _primary(context: Context, node_id: str, unknown: str) -> Node:
+    """Look up a primary that can hold data, or raise AdminError. `unknown` is the text for an unknown ID."""
     node = context.view.nodes.get(node_id)
     if node is None or node.handshake:
         raise AdminError(unknown)

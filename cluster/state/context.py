@@ -338,7 +338,10 @@ class Context:
 def _with_flags(
     flags: MessageFlag, is_paused: bool, allows_early: bool, is_recent: bool, has_secret: bool
 ) -> MessageFlag:
-    """Cached, because each operation on flags is several Python calls."""
+    """Add the flags that describe this node to those of a message.
+
+    Cached, because each operation on flags is several Python calls.
+    """
     if is_paused:
         flags |= MessageFlag.PAUSED
     if allows_early:

@@ -23,7 +23,7 @@ def format_addresses(addresses: Iterable[tuple[str, FormerAddress]]) -> str:
 
 
 def parse_addresses(text: str) -> tuple[tuple[str, FormerAddress], ...]:
-    """Raises ValueError."""
+    """Parse the result of `format_addresses`. Raises ValueError."""
     addresses = {}
     for entry in text.split("+"):
         node_id, ip, tcp_port, tls_port, bus_port = entry.split("/")

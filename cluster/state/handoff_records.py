@@ -89,7 +89,7 @@ def format_ranges(slots: int) -> str:
 
 
 def parse_ranges(text: str) -> int:
-    """Raises ValueError."""
+    """Parse `0-9:20-29` into a slot set. Raises ValueError."""
     ranges = [(int(first), int(last)) for first, last in (each.split("-") for each in text.split(":"))]
     if not all(first <= last < SLOT_COUNT for first, last in ranges):
         raise ValueError("a slot migration has an invalid range of slots")

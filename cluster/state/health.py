@@ -14,7 +14,10 @@ MODULE_ID = int.from_bytes(b"ShoalSnt")
 
 
 class Health(IntEnum):
-    """If several apply, a node has the last one up to UNSAVED. The values travel in its reports."""
+    """A node's own judgment of whether it can serve.
+
+    If several apply, a node has the last one up to UNSAVED. The values travel in its reports.
+    """
 
     OK = 0
     DELAYED = 1
@@ -64,7 +67,7 @@ class Report(NamedTuple):
     sentinel_port: int
     health: Health
     members: tuple[Members, ...]
-    """Those of its last marker. Empty without durable mode."""
+    """The shard's members according to its last marker. Empty without durable mode."""
 
     def encode(self) -> bytes:
         numbers = map(int, self[:-1])
@@ -72,7 +75,7 @@ class Report(NamedTuple):
 
     @classmethod
     def decode(cls, payload: bytes) -> Report:
-        """Raises ValueError. Later versions may add fields."""
+        """Parse a report, ignoring fields that later versions may add. Raises ValueError."""
         *numbers, members = payload.decode("ascii").split()[: len(cls._fields)]
         priority, is_announced, has_link, may_lead, is_complete, down_ms, port, health = map(
             parse_number, numbers

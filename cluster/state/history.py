@@ -106,6 +106,7 @@ class History:
         self._cursor = 0
 
     def add(self, note: Note, now_ms: int) -> None:
+        """Append a note, or merge it into the entry of a recent repetition."""
         self._cursor += 1
         note = note._replace(text=note.text[:MAX_TEXT_LENGTH])
         entry = self._repeating.get(note.text)

@@ -32,8 +32,8 @@ UNMARKED_KEYS: Position = (NO_TERM, 1)
 """The position of keys from before the shard's first term. They beat a primary that restarted empty."""
 
 
-class Keeping(Enum):
-    """What keeps the markers that a node confirms."""
+class Persistence(Enum):
+    """How a node persists the markers that it confirms."""
 
     MEMORY = "its files may lack some"
     AOF = "each is fsynced before it counts"
@@ -43,7 +43,7 @@ class Keeping(Enum):
 class SavedPosition(NamedTuple):
     """In nodes.conf: the node is complete if its files reach this position. See completeness.py."""
 
-    keeping: Keeping
+    persistence: Persistence
     position: Position
 
 
@@ -66,7 +66,7 @@ class Members(NamedTuple):
 
 
 class Marker(NamedTuple):
-    """Numbers the writes before it.
+    """A record in the replication stream that numbers the writes before it.
 
     `members` normally has one entry. During a change, it has the old members and then the new ones, and a
     quorum must be one of both.
@@ -93,7 +93,10 @@ class Marker(NamedTuple):
 
 
 def parse_marker(text: str, previous: Marker | None = None) -> Marker:
-    """A marker that differs from the previous one only in its sequence number may be just that number."""
+    """Parse `sequence/term/shard/members[/members]`.
+
+    A marker that differs from the previous one only in its sequence number may be just that number.
+    """
     if previous is not None and "/" not in text:
         return Marker(parse_number(text), previous.term, previous.shard, previous.members)
     sequence, term, shard, *members = text.split("/")

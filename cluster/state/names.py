@@ -28,7 +28,10 @@ def bus_address(text: str) -> str:
 
 
 def safe_zone(zone: str) -> str:
-    """Valkey copies a peer's zone into its nodes.conf, which a space or a comma would break."""
+    """Truncate a zone's name, and replace its unsafe characters with `_`.
+
+    Valkey copies a peer's zone into its nodes.conf, which a space or a comma would break.
+    """
     return _replace_unsafe_in_zone("_", zone[:MAX_ZONE_LENGTH])
 
 

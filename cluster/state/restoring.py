@@ -10,7 +10,7 @@ from shoal.cluster.state.view import ClusterView, Node
 
 
 def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
-    """Raises ValueError if the saved state is inconsistent."""
+    """Build a view from the content of nodes.conf. Raises ValueError if that is inconsistent."""
     loaded = {entry.id: _restore_node(entry, now_ms) for entry in saved.nodes}
     mine = [node for node in loaded.values() if node.is_myself]
     if len(mine) != 1:

@@ -87,7 +87,10 @@ def saved_config(view: ClusterView) -> SavedConfig:
 
 
 def _saved_node(view: ClusterView, node: Node) -> SavedNode:
-    """Leaves out early flags. Otherwise a cluster that stops node by node would restart as failed."""
+    """Return a node's line for nodes.conf, without the failure flags of a fast failover.
+
+    With them, a cluster that stops node by node would restart as failed.
+    """
     return SavedNode(
         id=node.id,
         ip=node.ip,

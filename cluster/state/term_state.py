@@ -8,8 +8,8 @@ from shoal.cluster.state.markers import (
     NO_POSITION,
     NO_TERM,
     UNMARKED_KEYS,
-    Keeping,
     Marker,
+    Persistence,
     Position,
     Term,
     format_ids,
@@ -25,6 +25,8 @@ NO_SHARD = "-"
 
 
 class Status(NamedTuple):
+    """The message in which a node reports its promise and its position to its shard."""
+
     shard: str
     promised: Term
     position: Position
@@ -42,7 +44,7 @@ class Status(NamedTuple):
 
     @classmethod
     def decode(cls, payload: bytes) -> Status:
-        """Raises ValueError. Later versions may add fields."""
+        """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
         shard, promised, term, sequence, nodes, flags, *more = payload.decode("ascii").split()
         is_complete, wants_to_lead, is_leading = (flag == "1" for flag in flags)
         position = parse_term(term), parse_number(sequence)
@@ -59,7 +61,10 @@ class Status(NamedTuple):
 
 
 class TermState:
-    """What a restart or a move to another shard discards. The promise itself is saved with the view."""
+    """A node's in-memory state in durable mode.
+
+    A restart or a move to another shard discards it. The promise itself is saved with the view.
+    """
 
     def __init__(self, shard: str, marker: Marker | None = None, *, has_directive: bool = True) -> None:
         self.shard = shard
@@ -73,7 +78,7 @@ class TermState:
         """The position that includes every write which this node may have confirmed. None if unknown."""
         self.awaits_leader = False
         """Whether this node restarted complete, and has neither led since nor heard from a leader."""
-        self.keeping: Keeping | None = None
+        self.persistence: Persistence | None = None
         """None until the server first reports it."""
         self.position_saved_ms = 0
         self.statuses: dict[str, Status] = {}
@@ -114,6 +119,7 @@ class TermState:
 
     @property
     def marker(self) -> Marker | None:
+        """The dataset's last marker, if it is from this shard."""
         marker = self.dataset_marker
         return marker if marker is not None and marker.shard == self.shard else None
 

@@ -58,7 +58,7 @@ request for votes.
 
 
 def _concerns_a_handover(message: Message) -> bool:
-    """A report, or a request that another node take over. A primary with a broken disk must send those."""
+    """Whether this is a health report or a request to take over, which a broken primary must send."""
     if isinstance(message, ManualFailoverStart):
         return MessageFlag.FORCE_ACK in message.header.message_flags
     return isinstance(message, Module) and message.module == health.MODULE_ID

@@ -31,6 +31,8 @@ T = TypeVar("T")
 
 
 class Variable(NamedTuple):
+    """The name and the text form of one variable."""
+
     name: str
     parse: Callable[[str], Any]
     """Raises ValueError."""
@@ -45,6 +47,7 @@ class Variable(NamedTuple):
 def variable(
     name: str, default: T, parse: Callable[[str], T], format: Callable[[T], str] = str, **place: str
 ) -> T:
+    """Declare a dataclass field that nodes.conf stores under `name`."""
     return field(default=default, metadata={Variable: Variable(name, parse, format, **place)})
 
 

@@ -56,8 +56,8 @@ class Link:
     pings: int = 0
     pongs: int = 0
     """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
-    told: dict[int, tuple[object, int]] = field(default_factory=dict)
-    """For each subject: the latest news on this outbound link, and its time (see exchange.py)."""
+    sent_statuses: dict[int, tuple[object, int]] = field(default_factory=dict)
+    """By module ID: the last status or change key sent on this link, and its time (see exchange.py)."""
     status: NodeStatus | None = None
     """The peer's status for the layout. It ends with this inbound link, because the peer may restart."""
 
@@ -208,7 +208,10 @@ class Node:
 
     @property
     def is_witness(self) -> bool:
-        """The directive has no effect on a node that already has slots or a primary."""
+        """Whether `cluster-witness` is in effect, so that the node votes but holds no data.
+
+        The directive has no effect on a node that already has slots or a primary.
+        """
         return self.wants_no_data and self.is_primary and not self.slot_count
 
     @property
@@ -265,7 +268,10 @@ class Node:
 
 @cache
 def _to_flags(*bits: bool) -> NodeFlag:
-    """The lowest bit comes first. Cached, because each header and each gossip entry has flags."""
+    """Pack booleans into node flags.
+
+    The lowest bit comes first. Cached, because each header and each gossip entry has flags.
+    """
     return NodeFlag(sum(bit << position for position, bit in enumerate(bits)))
 
 
@@ -316,7 +322,7 @@ class ClusterView(Variables):
     size: int = 0
     """The number of primaries with slots."""
     awaiting_failover: bool = False
-    spares_replicas: bool = False
+    refuses_psync: bool = False
     """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
     unix_offset_ms: int = 0
     """Unix time minus the machine's monotonic `now_ms`."""
@@ -362,7 +368,7 @@ class ClusterView(Variables):
         return majority(max(len(group) or self.size for group in self.voters.groups))
 
     def is_majority(self, voters: Collection[str]) -> bool:
-        """Whether these voters are a majority. A primary's word still counts when it has lost its slots."""
+        """Whether these voters are a majority. A primary's vote still counts when it has lost its slots."""
         if self.voters.is_primaries:
             return len(voters) >= self.quorum
         return is_joint_majority(self.voter_groups, voters)
@@ -377,7 +383,7 @@ class ClusterView(Variables):
 
     # Nodes
 
-    def is_in_touch(self, node: Node) -> bool:
+    def has_live_link(self, node: Node) -> bool:
         """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
@@ -437,6 +443,7 @@ class ClusterView(Variables):
                 self.slot_owner[first : last + 1] = [node] * (last + 1 - first)
 
     def _refresh(self, node: Node) -> None:
+        """Recompute what is derived from a node's `slot_bits`."""
         node.bitmap = bits_to_bitmap(node.slot_bits)
         node.cached_ranges = None
         self.size -= node.owns_slots
@@ -454,6 +461,7 @@ class ClusterView(Variables):
         self.importing_bits = self._mark(self.importing, self.importing_bits, slot, source)
 
     def _mark(self, marks: dict[int, Node], bits: int, slot: int, peer: Node | None) -> int:
+        """Set or remove one mark, and return the updated slot set."""
         if marks.get(slot) is not peer:
             self.changed_marks.add(slot)
         if peer is None:

@@ -40,7 +40,7 @@ def advance(context: VotersContext) -> None:
         _raise_floor(context)
     elif keepers.listens(view, coordinator):
         # A lost report is not repeated: the next migration begins an epoch, and so causes a new one.
-        exchange.tell(context, coordinator, MODULE_ID, own_watermark(view))
+        exchange.send_status(context, coordinator, MODULE_ID, own_watermark(view))
 
 
 def receive(sender: Node, message: Module) -> None:

@@ -95,10 +95,12 @@ def _replicate(context: Context, ids: Group, update: Record) -> None:
     for node_id in sorted(ids & view.nodes.keys()):
         node = view.nodes[node_id]
         if listens(view, node) and not _has_saved(context, update, node):
-            sent = exchange.last_told(node, MODULE_ID)
+            sent = exchange.last_sent(node, MODULE_ID)
             # While the update is in flight, other changes to the record are no reason to send it again.
             in_flight = sent if isinstance(sent, Record) and sent.includes(update) else None
-            exchange.tell(context, node, MODULE_ID, view.record, QUESTION, every_ms=every_ms, news=in_flight)
+            exchange.send_status(
+                context, node, MODULE_ID, view.record, QUESTION, every_ms=every_ms, change_key=in_flight
+            )
 
 
 def is_agreed(context: Context, update: Record) -> bool:
@@ -193,7 +195,7 @@ def receive(context: VotersContext, sender: Node, message: Module, link: Link) -
     text = message.payload.decode("latin-1")
     is_digest = text.startswith(DIGEST_PREFIX)
     if is_digest and text != _digest(view.record):
-        exchange.tell(context, sender, MODULE_ID, view.record, QUESTION, every_ms=0)
+        exchange.send_status(context, sender, MODULE_ID, view.record, QUESTION, every_ms=0)
         return
     try:
         record = view.record if is_digest else parse_record(text)
@@ -204,8 +206,10 @@ def receive(context: VotersContext, sender: Node, message: Module, link: Link) -
         sender.record = view.record if record == view.record else record  # one object is quicker to compare
     if message.kind == QUESTION and view.spec is not None:
         # A reply is not acknowledged, so `_replicate` must not take it for an update in flight.
-        sent = exchange.last_told(sender, MODULE_ID) or ""
-        exchange.tell(context, sender, MODULE_ID, text if is_digest else view.record, every_ms=0, news=sent)
+        sent = exchange.last_sent(sender, MODULE_ID) or ""
+        exchange.send_status(
+            context, sender, MODULE_ID, text if is_digest else view.record, every_ms=0, change_key=sent
+        )
     if view.handoffs:
         context.changed()  # wakes the server, whose claim may be waiting for this
     follow_voters(context)
@@ -225,12 +229,12 @@ def spread(context: Context) -> None:
     for node in view.others():
         if not listens(view, node):
             continue
-        sent = exchange.last_told(node, MODULE_ID)
+        sent = exchange.last_sent(node, MODULE_ID)
         needs_repair = exchanges < EXCHANGES_PER_SWEEP and node.is_working and node.record != view.record
         if sent is None or needs_repair:
             digest = digest or _digest(view.record)
-            if exchange.tell(
-                context, node, MODULE_ID, digest, QUESTION, every_ms=retry_ms(context), news=sent
+            if exchange.send_status(
+                context, node, MODULE_ID, digest, QUESTION, every_ms=retry_ms(context), change_key=sent
             ):
                 exchanges += 1
 

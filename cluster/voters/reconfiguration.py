@@ -45,7 +45,7 @@ def receive(context: VotersContext, sender: Node, message: Module, arrived_on: L
     sender.wants_no_data = status.is_witness
     _merge(context, max(status.ballot, status.voters.ballot), status.voters)
     if message.kind == QUESTION and not view.awaiting_failover:
-        exchange.tell(context, sender, MODULE_ID, _status(context), every_ms=0)
+        exchange.send_status(context, sender, MODULE_ID, _status(context), every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
         # We restarted empty, and send only probes on our own links (see empty_restart.py).
         # But our replica needs the current list to get our vote.
@@ -232,7 +232,9 @@ def _announce(context: Context) -> None:
         theirs = node.voter_status
         agrees = theirs is not None and (theirs.ballot, theirs.voters) == (status.ballot, status.voters)
         interval_ms = max(context.settings.node_timeout_ms if agrees else 0, retry_ms(context))
-        exchange.tell(context, node, MODULE_ID, status, QUESTION, every_ms=interval_ms if repeats else inf)
+        exchange.send_status(
+            context, node, MODULE_ID, status, QUESTION, every_ms=interval_ms if repeats else inf
+        )
 
 
 def _status(context: Context) -> VoterStatus:

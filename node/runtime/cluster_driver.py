@@ -26,7 +26,7 @@ class ClusterDriver:
         self.server = server
         self._system = system
         self._finish_turn = finish_turn
-        self.is_resting = False
+        self.is_quiescent = False
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
         self._deadline_moved = self._system.Event()
@@ -118,13 +118,13 @@ class ClusterDriver:
         if self._system.needs_heartbeat:
             self._heartbeat.start()
         while True:
-            self._next_tick_ms = cluster.machine.next_deadline(is_resting=self.is_resting)
+            self._next_tick_ms = cluster.machine.next_deadline(is_quiescent=self.is_quiescent)
             seconds = (self._next_tick_ms - self._system.steady_ms()) / 1000
             if seconds <= 0:
                 if seconds < -LATE_SECONDS:
                     await let_links_read(self._system)
                 await bus.read_ready()
-                self.cluster_event(Tick(self.is_resting))
+                self.cluster_event(Tick(self.is_quiescent))
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 self.on_tick()
                 await self._system.checkpoint()
@@ -138,8 +138,8 @@ class ClusterDriver:
         if deadline_ms < self._next_tick_ms:
             self._deadline_moved.set()
 
-    def end_rest(self) -> None:
-        self.is_resting = False
+    def end_idle_mode(self) -> None:
+        self.is_quiescent = False
         self._deadline_moved.set()
 
     def stop_heartbeat(self) -> None:

@@ -23,7 +23,7 @@ from shoal.node.runtime.network.listener import accept_forever
 from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
-from shoal.node.runtime.node import CRON_SECONDS, RESTING_CRON_SECONDS, NodeRuntime
+from shoal.node.runtime.node import CRON_SECONDS, IDLE_CRON_SECONDS, NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
@@ -75,7 +75,7 @@ class ClusterNodeRuntime(NodeRuntime):
     def _after_loading(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> None:
         machine = self._join_cluster(saved, sockets.bus)
         self.server.link_buffer = self.bus.link_buffer
-        self.nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.rest)
+        self.nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.idle_mode)
         self.migration_driver = MigrationDriver(
             self.server, self.finish_turn, self.nursery, certificates, self.append_only.appender
         )
@@ -139,17 +139,17 @@ class ClusterNodeRuntime(NodeRuntime):
         self.cluster_driver.simulate_partition(node_ids)
         self.plain_links.simulate_partition(node_ids)
 
-    def _review_rest(self) -> None:
-        self.rest.has_cluster_work |= self.config_saves is not None and self.config_saves.is_due
-        super()._review_rest()
-        self.cluster_driver.is_resting = self.rest.is_resting
+    def _review_idle_mode(self) -> None:
+        self.idle_mode.has_cluster_work |= self.config_saves is not None and self.config_saves.is_due
+        super()._review_idle_mode()
+        self.cluster_driver.is_quiescent = self.idle_mode.is_quiescent
 
     def _share_tick(self) -> None:
         """Run the periodic work of an idle node in the wake-up of its cluster state machine."""
-        pause_seconds = RESTING_CRON_SECONDS - CRON_SECONDS if self.rest.is_resting else CRON_SECONDS / 2
-        if self.rest.is_idle and self.system.steady_ms() - self._last_cron_ms >= 1000 * pause_seconds:
+        pause_seconds = IDLE_CRON_SECONDS - CRON_SECONDS if self.idle_mode.is_quiescent else CRON_SECONDS / 2
+        if self.idle_mode.is_idle and self.system.steady_ms() - self._last_cron_ms >= 1000 * pause_seconds:
             self._wake_cron()
 
-    def _end_rest(self) -> None:
-        self.cluster_driver.end_rest()
-        super()._end_rest()
+    def _end_idle_mode(self) -> None:
+        self.cluster_driver.end_idle_mode()
+        super()._end_idle_mode()

@@ -35,6 +35,7 @@ from shoal.node.runtime.disk.kept_copies import KeptCopies
 from shoal.node.runtime.disk.loading import load_at_startup, reload_aof, reload_rdb
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
+from shoal.node.runtime.idle_mode import IdleMode
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
@@ -50,7 +51,6 @@ from shoal.node.runtime.process.fatal_errors import GuardedNursery
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.oom_score import OomScore
 from shoal.node.runtime.process.trimming import Trimmer
-from shoal.node.runtime.rest import Rest
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.config.directive_types import DirectiveError
@@ -97,12 +97,12 @@ if TYPE_CHECKING:
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 CRON_SECONDS = 0.1
-RESTING_CRON_SECONDS = 1.05
+IDLE_CRON_SECONDS = 1.05
 """In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
 ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster, DeliverPublish})
-"""Those of a resting node."""
+"""Those of a quiescent node."""
 CLUSTER_EFFECTS = frozenset({CloseLink, Connect, LogLine, PersistConfig, TopologyChanged})
-"""These end a rest, but leave the node idle (see rest.py)."""
+"""These end quiescence, but leave the node idle (see idle_mode.py)."""
 
 
 class NodeRuntime:
@@ -143,7 +143,7 @@ class NodeRuntime:
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
         self._has_stopped = False
-        self.rest = Rest(server, system, self._has_periodic_work, self._end_rest)
+        self.idle_mode = IdleMode(server, system, self._has_periodic_work, self._end_idle_mode)
         self._cron_wanted, self._last_cron_ms = self.system.Event(), 0
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
@@ -177,7 +177,7 @@ class NodeRuntime:
             nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
             nursery.start_soon(self._run_cron)
-            nursery.start_soon(Defragmenter(self.server).run, self.rest)
+            nursery.start_soon(Defragmenter(self.server).run, self.idle_mode)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
             nursery.start_soon(self._exit_despite_hung_disk)
             if sockets.http:
@@ -258,8 +258,8 @@ class NodeRuntime:
                 break
         if self._boot_note is not None:
             self._boot_note.end_turn()
-        if self.rest.is_idle:
-            self.rest.update()
+        if self.idle_mode.is_idle:
+            self.idle_mode.update()
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
@@ -269,9 +269,9 @@ class NodeRuntime:
         saves = self.config_saves
         for effect in effects:
             if type(effect) in CLUSTER_EFFECTS:
-                self.rest.has_cluster_work = True
+                self.idle_mode.has_cluster_work = True
             elif type(effect) not in ROUTINE_EFFECTS:
-                self.rest.was_disturbed = True
+                self.idle_mode.was_disturbed = True
             if saves is None or not saves.must_be_durable:
                 self._perform(effect)
             elif (admitted := saves.admit(effect)) is not None:
@@ -357,15 +357,15 @@ class NodeRuntime:
         after_clients = Trimmer()
         self.kept_copies.find()
         while True:
-            seconds = max(RESTING_CRON_SECONDS, CRON_SECONDS) if self.rest.is_idle else CRON_SECONDS
+            seconds = max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
             with self.system.move_on_after(seconds):
                 await self._cron_wanted.wait()
             has_slept_long = self.system.steady_ms() - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
             self._cron_wanted, self._last_cron_ms = self.system.Event(), self.system.steady_ms()
             if self.server.cron_is_paused:
                 continue
-            self._review_rest()
-            if self.rest.is_resting or (self.rest.is_idle and has_slept_long):
+            self._review_idle_mode()
+            if self.idle_mode.is_quiescent or (self.idle_mode.is_idle and has_slept_long):
                 self._acknowledge_early()
             self._disk_monitor.tick()
             self.reactor.turn([])
@@ -385,9 +385,9 @@ class NodeRuntime:
     def _wake_cron(self) -> None:
         self._cron_wanted.set()
 
-    def _review_rest(self) -> None:
-        self.rest.tick()
-        self.reactor.is_idle = self.rest.is_idle
+    def _review_idle_mode(self) -> None:
+        self.idle_mode.tick()
+        self.reactor.is_idle = self.idle_mode.is_idle
 
     def _acknowledge_early(self) -> None:
         if (link := self.server.replication.primary_link) and link.is_connected:
@@ -402,8 +402,8 @@ class NodeRuntime:
             or self._disk_monitor.needs_ticks
         )
 
-    def _end_rest(self) -> None:
-        self.reactor.is_idle = self.rest.is_idle
+    def _end_idle_mode(self) -> None:
+        self.reactor.is_idle = self.idle_mode.is_idle
         self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:

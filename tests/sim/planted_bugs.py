@@ -16,7 +16,7 @@ from shoal.cluster.replacement import vacancies
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.state.markers import Keeping
+from shoal.cluster.state.markers import Persistence
 from shoal.cluster.state.unsaved import Unsaved
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import reconfiguration, selection
@@ -312,7 +312,7 @@ def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
 
 @bug("restarted as complete", fault="power_failure", cluster_durable_replicas=1, appendfsync="everysec")
 def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
-    patch.setattr(MarkerLog, "keeping", Keeping.AOF)
+    patch.setattr(MarkerLog, "persistence", Persistence.AOF)
     patch.setattr(completeness, "REFRESH_MS", 60_000)
 
 

@@ -103,7 +103,7 @@ class Provider(Operator):
         self._trim_outdated_slots()
         for node in self._responsive():
             replicas = {each.id for each in node.view.myself.replicas}
-            if node.view.spares_replicas and replicas - {each.id for each in self._world.nodes}:
+            if node.view.refuses_psync and replicas - {each.id for each in self._world.nodes}:
                 self.scripts.send(node, "CONFIG", "SET", "cluster-allow-data-loss", "yes")
             is_kept_out = "stays out while it has keys" in info_of(node)["cluster_layout_obstacle"]
             shard = self._world.lineages.shard_of(node)

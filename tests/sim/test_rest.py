@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from shoal.node.runtime.rest import QUIET_MS
+from shoal.node.runtime.idle_mode import QUIET_MS
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
 
@@ -17,7 +17,7 @@ SLACK_MS = 30
 
 
 def rests(node: Node) -> bool:
-    return node.process.runtime.rest.is_resting
+    return node.process.runtime.idle_mode.is_quiescent
 
 
 def until_all_rest(cluster: Cluster) -> None:
@@ -115,12 +115,12 @@ def test_frequent_pings_end_the_rest():
     client = cluster.connect(node)
     cluster.run(100)
     until_all_rest(cluster)
-    was_resting = []
+    was_quiescent = []
     for _ in range(1000):
         client.send(("PING",))
         cluster.run(4)
-        was_resting.append(rests(node))
-    assert not any(was_resting[500:])
+        was_quiescent.append(rests(node))
+    assert not any(was_quiescent[500:])
     until_all_rest(cluster)
 
 

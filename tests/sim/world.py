@@ -294,7 +294,9 @@ class World(Cluster):
         if steps := [line for line in self.log[lines:] if "For the layout, " in line]:
             raise Violation(f"a step in a quiet cluster: {steps[0]}")
         if self.options.layout:
-            self.run_until(lambda: all(node.cluster.machine.is_calm for node in self.nodes), "the nodes rest")
+            self.run_until(
+                lambda: all(node.cluster.machine.is_quiescent for node in self.nodes), "the nodes rest"
+            )
 
     def _fill(self, full_nodes: FullNodes) -> None:
         for primary in self.nodes:

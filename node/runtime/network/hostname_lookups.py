@@ -9,13 +9,15 @@ import trio
 
 from shoal.cluster.events import Event, HostnameResolved
 from shoal.cluster.machine import ClusterMachine
+from shoal.node.runtime.idle_mode import IdleMode
 from shoal.node.runtime.process.clock import steady_ms
-from shoal.node.runtime.rest import Rest
 
 INTERVAL_SECONDS = 0.5
 
 
-async def look_up_hostnames(machine: ClusterMachine, report: Callable[[Event], None], rest: Rest) -> None:
+async def look_up_hostnames(
+    machine: ClusterMachine, report: Callable[[Event], None], idle_mode: IdleMode
+) -> None:
     """Run until cancelled. Each name has its own task, so a slow answer does not delay the others."""
     running: set[str] = set()
 
@@ -30,7 +32,7 @@ async def look_up_hostnames(machine: ClusterMachine, report: Callable[[Event], N
                 running.add(hostname)
                 nursery.start_soon(look_up, hostname)
             await trio.sleep(INTERVAL_SECONDS)
-            await rest.wait_for_activity(steady_ms())
+            await idle_mode.wait_for_activity(steady_ms())
 
 
 async def _addresses_of(hostname: str, *, prefer_ipv6: bool) -> tuple[str, ...]:

@@ -104,7 +104,7 @@ class Reactor:
         self.allows_quick_turns = True
         """If False, every turn of the compiled loop ends with `finish_turn`."""
         self.is_idle = False
-        """If so, the node must see every turn. See `rest.py`."""
+        """If so, the node must see every turn. See `idle_mode.py`."""
         self.before_turn: Callable[[Iterable[tuple[int, int]]], None] | None = None
         """Set while an embedded node follows its owner's clock. The compiled loop then stays unused."""
         self._alarm: trio.CancelScope | None = None

@@ -12,10 +12,10 @@ from time import perf_counter
 
 import trio
 
+from shoal.node.runtime.idle_mode import IdleMode
 from shoal.node.runtime.process.clock import steady_ms
 from shoal.node.runtime.process.memory import resident_bytes
 from shoal.node.runtime.process.trimming import trim_heap
-from shoal.node.runtime.rest import Rest
 from shoal.node.server.server import Server
 
 CHECK_SECONDS = 1.0
@@ -39,10 +39,10 @@ class Defragmenter:
         self._peak = 0
         """The most data since the last trim. Deleting most of it frees pages even if the waste shrinks."""
 
-    async def run(self, rest: Rest) -> None:
+    async def run(self, idle_mode: IdleMode) -> None:
         server, checked_ms = self._server, 0
         while True:
-            await rest.wait_for_activity(checked_ms)
+            await idle_mode.wait_for_activity(checked_ms)
             await trio.sleep(CHECK_SECONDS)
             checked_ms = steady_ms()
             is_freeing = server.keyspace.discarded or server.keyspace.discarded_values

@@ -38,7 +38,7 @@ def outside(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a self-managing node that has neither bootstrapped nor joined a cluster."""
     if not cluster.machine.is_outside:
         return ""
-    obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.founding_obstacle
+    obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.bootstrap_obstacle
     return f"outside any cluster: {obstacle or 'it asks its seeds'}"
 
 
@@ -53,7 +53,7 @@ def outside_remedy(server: ServerParts, cluster: ClusterMode) -> str:
         )
     if cluster.view.was_reset:
         return "Stop it. To use it again, send it CLUSTER RESET HARD."
-    if cluster.machine.stays_aside:
+    if cluster.machine.is_excluded_from_discovery:
         return f"To let it join, {_START_EMPTY}."
     remedy = "Remove that obstacle. The node then founds a cluster, or joins one, by itself."
     if cluster.view.spec is not None or cluster.view.promises.plans:
@@ -82,7 +82,7 @@ def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
 @in_cluster
 def empty_primary(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a primary that lost data in a restart, and must not overwrite its replicas' copies."""
-    if not cluster.view.spares_replicas:
+    if not cluster.view.refuses_psync:
         return ""
     how = "with old data" if len(server.context.keyspace) else "empty"
     return f"restarted {how}, and waits for a replica to take over"

@@ -21,7 +21,10 @@ _USES_DATA = {
 
 
 def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
-    """Raise CommandError if the command needs data that this node must not serve."""
+    """Note whether the command's reply must wait for confirmation.
+
+    Raise CommandError if the command needs data that this node must not serve.
+    """
     if uses_data(entry) and not gates.durability_problem:
         # Without a reply to hold, the client's next reply is its acknowledgment. That may be a timeout.
         if session.reply_mode is not ReplyMode.ON:
@@ -48,4 +51,5 @@ def is_about_keys(entry: CommandEntry) -> bool:
 
 
 def uses_data(entry: CommandEntry) -> bool:
+    """Whether the command reads or writes data that a failover could lose."""
     return _USES_DATA.get(entry.spec.name, entry.names_keys or bool(entry.flag_bits & _READS_OR_WRITES))

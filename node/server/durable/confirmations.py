@@ -25,7 +25,7 @@ MAX_WAITING_TIMES = 1000
 
 
 class Confirmations(Tally):
-    """Lasts as long as this node is a primary, which may be several terms."""
+    """A primary's markers and members. It lasts until the node is demoted, which may be several terms."""
 
     def __init__(self, context: ServerContext, view: ClusterView, replication: Replication) -> None:
         super().__init__(context, replication.stream, MAX_WAITING_TIMES)
@@ -67,7 +67,10 @@ class Confirmations(Tally):
 
     @property
     def _may_send(self) -> bool:
-        """This node counts as a holder of each marker that it sends."""
+        """Whether the stream accepts a marker, and this node may confirm it.
+
+        This node counts as a holder of each marker that it sends.
+        """
         return not self._stream.is_frozen and self._replication.markers.may_confirm
 
     def send_marker(self, state: TermState) -> None:
@@ -83,12 +86,18 @@ class Confirmations(Tally):
             self._send(term, marker.shard, marker.members)
 
     def send_last_marker(self) -> None:
-        """When the mode ends, get ahead of absent replicas. No marker will show the writes that they miss."""
+        """Send a final marker.
+
+        When the mode ends, get ahead of absent replicas. No marker will show the writes that they miss.
+        """
         if self._marker is not None and not self._stream.is_frozen:
             self._send(self._marker.term, self._marker.shard, self._marker.members)
 
     def _begin_term(self, state: TermState, term: Term) -> None:
-        """Keep the members of the last term. They may change once this marker has reached their quorum."""
+        """Send the first marker of a term.
+
+        Keep the members of the last term. They may change once this marker has reached their quorum.
+        """
         stream, last = self._stream, self._stream.marker
         if stream.history.backlog is None:
             stream.restart_history()
@@ -110,7 +119,7 @@ class Confirmations(Tally):
     # --- acknowledgments --------------------------------------------------------------------------
 
     def confirm_if_unused(self, state: TermState) -> bool:
-        """A lone node without slots or keys confirms its own markers. Returns whether this is one.
+        """Confirm our own markers if this is a lone node without slots or keys. Return whether it is.
 
         Tools send FUNCTION RESTORE to a new primary before it has a replica, and SETSLOT to all primaries.
         The leftovers of a migration do not count: deleting them needs a confirmed marker.
@@ -129,6 +138,7 @@ class Confirmations(Tally):
 
     @property
     def _copies(self) -> int:
+        """The size of a write quorum, including this node."""
         return self._context.config.cluster_durable_replicas + 1
 
     @property
@@ -139,7 +149,10 @@ class Confirmations(Tally):
     # --- members -----------------------------------------------------------------------------------
 
     def _excuse_removed_members(self, state: TermState) -> None:
-        """Without the cluster record, we take the operator's word that a removed member will not return."""
+        """Update which members a write quorum must wait for.
+
+        Without the cluster record, we trust the operator that a removed member will not return.
+        """
         self._in_shard = nodes_in_shard(self._view, state)
         if self._marker is not None and keepers.is_in_force(self._view):
             self._in_shard |= self._marker.ids
@@ -207,7 +220,10 @@ class Confirmations(Tally):
             self._send(marker.term, marker.shard, (current, wanted))
 
     def _wanted_members(self, state: TermState, current: Members) -> Members:
-        """Add replicas that have caught up. A failed or stalled member stays until it is replaced."""
+        """Return the members that the shard should have.
+
+        Replicas that have caught up are added. A failed or stalled member stays until it is replaced.
+        """
         nodes = self._view.nodes
         working = self.working_replicas & self._acknowledged.keys() & state.nodes
         ids = {self._view.myself.id, *working, *(current.ids & nodes_in_shard(self._view, state))}

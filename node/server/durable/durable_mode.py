@@ -31,7 +31,10 @@ UNCONFIRMED = "Too few replicas have confirmed the latest writes of this shard"
 
 
 class DurableMode:
-    """Exists with `cluster-durable-replicas`, and on a follower (see `shoal.cluster.durable.followers`)."""
+    """The server's side of durable mode.
+
+    Exists with `cluster-durable-replicas`, and on a follower (see `shoal.cluster.durable.followers`).
+    """
 
     def __init__(
         self,
@@ -104,7 +107,10 @@ class DurableMode:
         return True
 
     def _check_position_removed(self) -> None:
-        """Call this after the effects, which include any durable save of nodes.conf."""
+        """Resume confirming once nodes.conf no longer has a position that the data files may not reach.
+
+        Call this after the effects, which include any durable save of nodes.conf.
+        """
         if self._cluster.view.saved_position is None and not self._cluster.save_error:
             self._replication.markers.may_have_saved_position = False
             if (link := self._replication.primary_link) is not None and link.is_connected:
@@ -132,7 +138,7 @@ class DurableMode:
             self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
 
     def _advance(self) -> bool:
-        """Returns whether there may be new effects."""
+        """Send a due marker, and review the members and the gates. Return whether there may be new effects."""
         context = self._context
         if self._cluster.machine.terms is None:
             return False
@@ -157,18 +163,20 @@ class DurableMode:
         return self._stream.marker is not last or bool(context.effects)
 
     def _follow_role(self) -> None:
+        """Start to count confirmations if this node has become a primary."""
         if self.confirmations is None and self._context.gates.is_primary:
             self.confirmations = Confirmations(self._context, self._cluster.view, self._replication)
             self._context.gates.sends_markers = True
             self._had_replicas_ms = self._context.keyspace.steady_ms
 
     def _update_gates(self, confirmations: Confirmations, *, is_unused: bool) -> None:
+        """Decide whether commands run, wait or are refused, and drop held replies that can never be sent."""
         context, gates, state = self._context, self._context.gates, self.state
         now_ms, timeout_ms = context.keyspace.steady_ms, context.config.repl_timeout * 1000
         has_replicas = is_unused or confirmations.has_enough_replicas
         if has_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
-        elif self._had_replicas:  # the last review of a resting node may be a second ago
+        elif self._had_replicas:  # the last review of a quiescent node may be a second ago
             self._had_replicas_ms = max(self._had_replicas_ms, now_ms - SAMPLE_INTERVAL_MS)
         self._had_replicas = has_replicas
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
@@ -226,7 +234,7 @@ class DurableMode:
             self.confirmations.acknowledge(replica, sequence)
 
     def step_down(self) -> None:
-        """This node has become a replica, so nothing more will be confirmed."""
+        """Disconnect the clients that wait for a confirmation, because this node has become a replica."""
         if self.confirmations is not None:
             self._take_marker_requests()
             self._disconnect_waiting_clients()
@@ -249,6 +257,7 @@ class DurableMode:
         self._open_gates()
 
     def _open_gates(self) -> None:
+        """Stop counting confirmations, and lift all of durable mode's limits on commands."""
         self.confirmations = None
         self._context.gates.sends_markers = False
         self._context.gates.confirmations_stalled = False

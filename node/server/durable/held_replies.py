@@ -14,6 +14,8 @@ else:
 
 
 class HeldReplies(ReplyQueue):
+    """The replies that wait for a marker to be confirmed."""
+
     @property
     def held_bytes(self) -> int:
         return sum(len(part) for _, _, out in self._queue for part in out)

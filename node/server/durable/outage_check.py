@@ -27,6 +27,7 @@ _COLLECTIONS = frozenset({"list", "set", "sorted-set"})
 def waits_for_outage(
     context: ServerContext, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
 ) -> bool:
+    """Whether to postpone this command until the shard can serve or confirm it."""
     gates, cluster = context.gates, context.cluster
     if cluster is None or session.is_replica_link or not uses_keys(entry):
         return False
@@ -43,6 +44,7 @@ def waits_for_outage(
 
 
 def _has_pop(session: Session, entry: CommandEntry) -> bool:
+    """Whether the command is a pop, or the EXEC of a transaction with one."""
     transaction = session.transaction
     if transaction is not None and transaction.broken:
         return False
@@ -52,7 +54,7 @@ def _has_pop(session: Session, entry: CommandEntry) -> bool:
 
 
 def _is_pop(entry: CommandEntry) -> bool:
-    """A write that can block, or that takes elements out of a list, a set or a sorted set."""
+    """Whether this is a write that can block, or that takes elements from a list, a set or a sorted set."""
     spec = entry.spec
     takes = spec.group in _COLLECTIONS and any(_TAKES in keys.use for keys in spec.keys)
     return entry.changes_data and (takes or Flag.BLOCKING in spec.flags)

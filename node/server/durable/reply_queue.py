@@ -10,7 +10,10 @@ from shoal.node.server.state.session import Session
 
 
 class ReplyQueue:
-    """Held output stays in `Session.out_bytes`, so the limits on unsent output apply to it."""
+    """A queue of clients' output, ordered by the marker that it waits for.
+
+    Held output stays in `Session.out_bytes`, so the limits on unsent output apply to it.
+    """
 
     def __init__(self, context: ServerContext) -> None:
         self._context, self._keyspace, self._outgoing = context, context.keyspace, context.outgoing

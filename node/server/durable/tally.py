@@ -43,7 +43,10 @@ class Tally:
         return marker
 
     def _start_waiting(self, sequence: int) -> None:
-        """Times are kept to a tenth of a second, so that the queue stays short."""
+        """Record since when this sequence number has waited for its confirmation.
+
+        Times are kept to a tenth of a second, so that the queue stays short.
+        """
         now_ms, unconfirmed = self._keyspace.steady_ms, self._unconfirmed
         if unconfirmed:
             last, since_ms = unconfirmed[-1]
@@ -53,6 +56,7 @@ class Tally:
         unconfirmed.append((sequence, now_ms))
 
     def acknowledge(self, replica: Replica, sequence: int) -> None:
+        """Record a replica's acknowledgment, and advance the confirmed sequence number."""
         marker, node, unconfirmed = self._marker, replica.node_id, self._unconfirmed
         if marker is None or replica.term != marker.term or sequence > self.sequence:
             return
@@ -65,6 +69,7 @@ class Tally:
             unconfirmed.popleft()
 
     def _holders(self, marker: Marker, sequence: int) -> set[str]:
+        """Return the IDs of the nodes that have applied this sequence number, including the primary."""
         holders = {marker.term.node}
         for node, last in self._acknowledged.items():
             if last >= sequence:
@@ -72,12 +77,16 @@ class Tally:
         return holders
 
     def _is_confirmed(self, marker: Marker, sequence: int) -> bool:
-        """A shard that is too small may still change its members, but confirms no write."""
+        """Whether a write quorum has applied this sequence number.
+
+        A shard that is too small may still change its members, but confirms no write.
+        """
         holders = Tally._holders(self, marker, sequence)
         is_enough = len(marker.members[-1].ids & holders) > self._config.cluster_durable_replicas
         return is_enough and Tally._is_quorum(self, marker, holders)
 
     def _is_quorum(self, marker: Marker, holders: AbstractSet[str]) -> bool:
+        """Whether the holders are a write quorum of each set of members in the marker."""
         for members in marker.members:
             is_enough = len(members.ids & holders) >= members.copies  # the usual case needs no Python call
             if not (is_enough or members.is_write_quorum(holders, self._in_shard)):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.markers import Keeping, Marker, Term, parse_marker
+from shoal.cluster.state.markers import Marker, Persistence, Term, parse_marker
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
@@ -49,25 +49,27 @@ class MarkerLog:
         return None if cluster is None or cluster.terms is None else cluster.view.promised_term
 
     @property
-    def keeping(self) -> Keeping:
+    def persistence(self) -> Persistence:
         config, aof = self._context.config, self._aof
         if self.promised is None:
-            return Keeping.MEMORY
+            return Persistence.MEMORY
         if self.has_stopped:
-            return Keeping.SHUTDOWN
+            return Persistence.SHUTDOWN
         is_synced = aof.syncs_always and not config.no_appendfsync_on_rewrite
-        return Keeping.AOF if is_synced and aof.is_whole and aof.error is None else Keeping.MEMORY
+        return Persistence.AOF if is_synced and aof.is_whole and aof.error is None else Persistence.MEMORY
 
-    def report_keeping(self) -> Keeping:
-        """`keeping` for the cluster state machine, which may then save its position."""
-        keeping = self.keeping
-        self.may_have_saved_position |= keeping is not Keeping.MEMORY
-        return keeping
+    def report_persistence(self) -> Persistence:
+        """`persistence` for the cluster state machine, which may then save its position."""
+        persistence = self.persistence
+        self.may_have_saved_position |= persistence is not Persistence.MEMORY
+        return persistence
 
     @property
     def may_confirm(self) -> bool:
         """False while a new marker would make nodes.conf wrong. See `shoal.cluster.durable.completeness`."""
-        return not self.may_have_saved_position or self.keeping is Keeping.AOF or self.promised is None
+        return (
+            not self.may_have_saved_position or self.persistence is Persistence.AOF or self.promised is None
+        )
 
     def send(self, marker: Marker) -> None:
         """On a primary, append a marker after all writes so far."""

@@ -95,7 +95,7 @@ class PsyncServer:
         if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
             raise CommandError("NOMASTERLINK Can't SYNC: this node has left the replica's shard")
         if cluster is not None and (
-            cluster.view.spares_replicas or self._predates(replica, cluster.view.myself)
+            cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
         ):
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.terms is not None:

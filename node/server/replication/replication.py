@@ -123,13 +123,13 @@ class Replication:
 
     def progress(self, primary: str | None = None) -> ReplicationProgress:
         """Report the offset and the state of the primary link to the cluster. `primary` is a node id."""
-        link, keeping = self.primary_link, self.markers.report_keeping()
+        link, persistence = self.primary_link, self.markers.report_persistence()
         if link is None:
             return ReplicationProgress(
                 self.history.offset,
                 primary=primary,
                 marker=self.stream.marker,
-                keeping=keeping,
+                persistence=persistence,
                 noted_marker=self.markers.noted,
                 has_current_files=self._has_current_files,
                 has_aof=self._context.config.appendonly,
@@ -140,7 +140,7 @@ class Replication:
             link.last_seen_ms,
             primary,
             marker=self.stream.marker,
-            keeping=keeping,
+            persistence=persistence,
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
             has_current_files=self._has_current_files,
             has_aof=self._context.config.appendonly,

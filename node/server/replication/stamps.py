@@ -91,7 +91,7 @@ class Stamps:
             self._inherited = self._last_marker
         if cluster is None or not self._is_stamping or self._stream.is_frozen:
             return
-        if cluster.view.spares_replicas or (cluster.terms is not None and cluster.terms.leading is None):
+        if cluster.view.refuses_psync or (cluster.terms is not None and cluster.terms.leading is None):
             return
         may_lack_writes = self._is_from_files or self._is_ahead_of_primary
         if may_lack_writes and timeline.stamp and (is_promotion or not self._has_gap):

@@ -161,7 +161,8 @@ def require_member(
         return
     view, secret = context.cluster.view, _first_secret(context)
     if secret and not any(
-        node.lacks_link_proof and sender in ("", node.id) and view.is_in_touch(node) for node in view.others()
+        node.lacks_link_proof and sender in ("", node.id) and view.has_live_link(node)
+        for node in view.others()
     ):
         raise _refuse(context, session, UNPROVED, f"{code} This link has not proved the cluster-secret")
     session.member_secret = secret

@@ -63,8 +63,8 @@ def cluster(primaries: int, replicas: int, seed: int = 1) -> tuple[ClusterWorld,
 
 
 def is_whole(hosts: list[Host]) -> bool:
-    is_calm = not any(node.is_failing for host in hosts for node in host.view.nodes.values())
-    return is_calm and all(host.view.state_ok and has_converged(host, hosts) for host in hosts)
+    is_quiescent = not any(node.is_failing for host in hosts for node in host.view.nodes.values())
+    return is_quiescent and all(host.view.state_ok and has_converged(host, hosts) for host in hosts)
 
 
 # Suspicion

@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.replacement.invitations import Invitation, Standing
+from shoal.cluster.replacement.invitations import Invitation, Membership
 from shoal.cluster.state.former_addresses import FormerAddress
 
 ME, LOST = "a" * 40, "b" * 40
@@ -13,7 +13,7 @@ NODES = (
     "vars currentEpoch 1 lastVoteEpoch 0"
 )
 VOTERS = f" voters 1-{ME}/2/{ME}+{LOST} votersBallot 1-{ME}"
-INVITATION = Invitation(ME, Standing.STRANGER, frozenset([LOST]), "", ME, True, "name", 16, 1, True, False)
+INVITATION = Invitation(ME, Membership.STRANGER, frozenset([LOST]), "", ME, True, "name", 16, 1, True, False)
 
 
 @pytest.mark.parametrize("more", ["", f" durableTerm 3-{ME}", f" awaitsCopy 1{VOTERS} durableTerm 3-{ME}"])

@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
-from shoal.cluster.state.markers import Keeping, SavedPosition, Term
+from shoal.cluster.state.markers import Persistence, SavedPosition, Term
 from shoal.cluster.state.term_state import Status
 
 ID = "a" * 40
@@ -18,11 +18,11 @@ def test_a_file_with_only_a_promise_loads():
 
 
 @pytest.mark.parametrize(
-    ("name", "keeping"), [("durableAof", Keeping.AOF), ("durableShutdown", Keeping.SHUTDOWN)]
+    ("name", "persistence"), [("durableAof", Persistence.AOF), ("durableShutdown", Persistence.SHUTDOWN)]
 )
-def test_the_position_is_read_and_written(name, keeping):
+def test_the_position_is_read_and_written(name, persistence):
     saved = parse_config(f"{FILE} {name} {TERM}/57\n".encode())
-    assert saved.saved_position == SavedPosition(keeping, (TERM, 57))
+    assert saved.saved_position == SavedPosition(persistence, (TERM, 57))
     assert format_config(saved).endswith(f"durableTerm {TERM} {name} {TERM}/57\n".encode())
 
 

@@ -36,7 +36,7 @@ def restart_empty_and_serve(cluster, primary, new_keys=0):
     lose_data_files(primary)
     primary.start()
     cluster.run(LONGER_THAN_THE_WAIT_MS)
-    cluster.run_until(lambda: primary.view.state_ok and not primary.view.spares_replicas, "it gives up")
+    cluster.run_until(lambda: primary.view.state_ok and not primary.view.refuses_psync, "it gives up")
     if new_keys:
         fill(cluster, primary, 1, new_keys)
 

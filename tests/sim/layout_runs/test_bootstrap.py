@@ -41,7 +41,7 @@ def test_the_log_names_no_obstacle_that_is_gone_a_moment_after_the_start():
 
 def test_a_bootstrapped_cluster_rests_and_asks_no_name_server():
     fleet = Fleet(0, 4, Layout(1, 2)).form()
-    fleet.run_until(lambda: all(node.cluster.machine.is_calm for node in fleet.nodes), "the nodes rest")
+    fleet.run_until(lambda: all(node.cluster.machine.is_quiescent for node in fleet.nodes), "the nodes rest")
     fleet.run(1000)
     asked = []
     fleet.resolve = lambda node, name: asked.append(name) or ()

@@ -170,10 +170,12 @@ class Trial:
         if len(shape) != self.layout.shards or min(shape) <= self.layout.replicas:
             raise Violation(f"the shards have {shape} nodes with cluster-layout {self.layout}")
         fleet.run(QUIET_MS)
-        fleet.run_until(lambda: all(node.cluster.machine.is_calm for node in fleet.nodes), "the nodes rest")
+        fleet.run_until(
+            lambda: all(node.cluster.machine.is_quiescent for node in fleet.nodes), "the nodes rest"
+        )
 
     def _misses_a_founder(self) -> bool:
         """One that has lost both its volume and its address cannot be told from one that is cut off."""
-        obstacles = (node.cluster.machine.founding_obstacle for node in self.fleet.nodes)
+        obstacles = (node.cluster.machine.bootstrap_obstacle for node in self.fleet.nodes)
         is_claimed = all("may have founded a cluster" in obstacle for obstacle in obstacles)
         return is_claimed and self.counts["lost volumes"] > 0

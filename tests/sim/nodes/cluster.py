@@ -91,7 +91,7 @@ class Cluster:
     def _look_up(self, node: Node, process: Process) -> None:
         """The work of `look_up_hostnames`."""
         driver = process.runtime.cluster_driver
-        if not driver.is_resting:
+        if not driver.is_quiescent:
             for name in sorted(node.cluster.machine.names_to_resolve(self.scheduler.now)):
                 answer = HostnameResolved(
                     name, (name,) if name[0].isdigit() else tuple(self.resolve(node, name))

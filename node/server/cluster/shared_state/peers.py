@@ -133,7 +133,7 @@ class Peers:
             for peer in self._peers.values():
                 if peer.heard == self._round and len(peer.groups) == 1 and own[0] < peer.groups[0]:
                     others = map(view.nodes.get, peer.groups[0] - own[0])
-                    if not any(node and view.is_in_touch(node) for node in others):
+                    if not any(node and view.has_live_link(node) for node in others):
                         return peer.groups
         return own
 

@@ -218,7 +218,8 @@ class SharedState:
         """Whether this node has no cluster, and will not find one by itself."""
         view = self._view
         cluster = self._context.cluster
-        return len(view.nodes) == 1 and not view.size and cluster is not None and cluster.stays_aside
+        is_alone = len(view.nodes) == 1 and not view.size
+        return is_alone and cluster is not None and cluster.is_excluded_from_discovery
 
     def _update_gates(self) -> None:
         """Hold commands on keys until this node has caught up, and release them afterwards.

@@ -79,7 +79,7 @@ def _spec_info(cluster: ClusterMode) -> bytes:
         "cluster_layout_warning": cluster.machine.layout_warning,
         "cluster_keepers": ",".join(sorted(record.keepers.ids)) if record.has_started else "",
         "cluster_leaving": int(cluster.view.is_leaving),
-        "cluster_founding_obstacle": cluster.machine.founding_obstacle.replace(":", "."),  # as below
+        "cluster_founding_obstacle": cluster.machine.bootstrap_obstacle.replace(":", "."),  # as below
     }
     return _info_lines(fields)
 
@@ -190,7 +190,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     number, limit = require_integer(slot), require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
-    if cluster.view.spares_replicas and cluster.view.slot_owner[number] is cluster.view.myself:
+    if cluster.view.refuses_psync and cluster.view.slot_owner[number] is cluster.view.myself:
         raise CommandError(f"ERR {RESTARTED_EMPTY}")  # a tool would take the slot for moved, and give it away
     if cluster.hidden_slots >> number & 1:
         return []

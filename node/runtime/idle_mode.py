@@ -1,13 +1,13 @@
 """Lets an idle node tick once a second, and not ten times.
 
 How it arises: a wake-up finds the processor's caches cold, and costs as much as a thousand GETs.
-The rule: a node rests when nothing has happened for a while, and no periodic work is pending. Each turn of a
-resting node is a full one, and ends the rest unless it had only `PASSIVE_COMMANDS`. Those end it too
-if they are frequent, because full turns then cost more than the ticks.
+The rule: a node is *quiescent* when nothing has happened for a while, and no periodic work is pending. Each
+turn is then a full one, and wakes the node unless it had only `PASSIVE_COMMANDS`. Those wake it too if they
+are frequent, because full turns then cost more than the ticks.
 Why nothing is late: expiry, the timeouts of blocked clients, pings and failure detection have deadlines of
 their own. What is left counts in seconds, such as save points and `repl-timeout`.
 
-If only the cluster or new connections keep a node from resting, it is *idle*. It then ticks together with the
+A node whose only activity is in the cluster or in new connections is *idle*. It then ticks together with the
 cluster state machine, which is ten times a second in a small cluster and less often in a large one.
 """
 
@@ -34,17 +34,20 @@ PASSIVE_COMMANDS = (
 MAX_TURNS_PER_SECOND = 100
 
 
-class Rest:
-    """`has_work` tells whether a part of the runtime needs its ticks. `on_end` must bring them forward."""
+class IdleMode:
+    """Tracks whether the node is active, idle or quiescent.
+
+    `has_work` tells whether a part of the runtime needs its ticks. `on_end` must bring them forward.
+    """
 
     def __init__(
         self, server: Server, system: System, has_work: Callable[[], bool], on_end: Callable[[], None]
     ) -> None:
         self._server, self._system, self._has_work, self._on_end = server, system, has_work, on_end
         self._passive = [entry for name in PASSIVE_COMMANDS if (entry := server.table.look_up(name.split()))]
-        self.is_resting = False
+        self.is_quiescent = False
         self.is_idle = False
-        """Also true while the node rests. The runtime must report each turn with `update`."""
+        """Also true while the node is quiescent. The runtime must report each turn with `update`."""
         self.was_disturbed = False
         """Set this for activity that changes no counter."""
         self.has_cluster_work = False
@@ -55,22 +58,23 @@ class Rest:
         self._ended = system.Event()
 
     def tick(self) -> None:
+        """Look for pending periodic work, and update the mode."""
         self.was_disturbed |= self._server.needs_ticks or self._has_work()
         if self._server.cluster is not None and not self.was_disturbed:
-            self.has_cluster_work |= not self._server.cluster.machine.is_calm
+            self.has_cluster_work |= not self._server.cluster.machine.is_quiescent
         self.update()
 
     def update(self) -> None:
-        """Call this after each turn while idle."""
+        """Enter or leave idle mode. Call this after each turn while idle."""
         now_ms = self._system.steady_ms()
         self._note_activity(now_ms)
-        was_resting = self.is_resting
+        was_quiescent = self.is_quiescent
         was_idle = self.is_idle
-        self.is_resting = now_ms - self._active_ms >= QUIET_MS
+        self.is_quiescent = now_ms - self._active_ms >= QUIET_MS
         self.is_idle = (
-            self.is_resting if self._server.cluster is None else now_ms - self._worked_ms >= QUIET_MS
+            self.is_quiescent if self._server.cluster is None else now_ms - self._worked_ms >= QUIET_MS
         )
-        if (was_resting and not self.is_resting) or (was_idle and not self.is_idle):
+        if (was_quiescent and not self.is_quiescent) or (was_idle and not self.is_idle):
             self._ended.set()
             self._ended = self._system.Event()
             self._on_end()
@@ -97,6 +101,6 @@ class Rest:
         return turns - self._earlier_turns
 
     async def wait_for_activity(self, since_ms: int) -> None:
-        """For periodic tasks: return at once, unless the node rests and has done nothing since then."""
-        if self.is_resting and self._active_ms < since_ms:
+        """Suspend a periodic task while the node is quiescent and has done nothing since `since_ms`."""
+        if self.is_quiescent and self._active_ms < since_ms:
             await self._ended.wait()

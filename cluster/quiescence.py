@@ -1,6 +1,6 @@
 """Whether the cluster needs so little attention that a node may tick less often.
 
-The periodic rules repair links, retry conversations and watch what is broken. While all is well, only pings
+The periodic rules repair links, retry requests and watch what is broken. While all is well, only pings
 are left. Each tick sends those that would fall due before the next. Timeouts have deadlines of their own.
 """
 
@@ -14,12 +14,12 @@ from shoal.cluster.state.health import Health
 from shoal.cluster.state.view import Node
 
 ANSWER_MS = 100
-"""A ping that has waited longer ends the rest."""
+"""A ping that has waited longer ends quiescence."""
 TICKS_PER_TIMEOUT = 10
 """More than the heartbeats, which start when ticks fail to come."""
 
 
-def is_calm(context: MachineContext) -> bool:
+def is_quiescent(context: MachineContext) -> bool:
     """Whether no rule has periodic work. This scans all nodes."""
     view = context.view
     if has_own_work(context) or (view.size and not view.state_ok):
@@ -27,7 +27,7 @@ def is_calm(context: MachineContext) -> bool:
     if context.discovery.connections or join.needs_seeds(context) or controller.has_work(context):
         return False
     for node in view.nodes.values():
-        if node.orphaned_since_ms or not (node.is_myself or _is_well(node, context.now_ms)):
+        if node.orphaned_since_ms or not (node.is_myself or _is_responsive(node, context.now_ms)):
             return False
     return True
 
@@ -49,12 +49,13 @@ def has_own_work(context: MachineContext) -> bool:
     return bool(terms.waiting_since_ms) or terms.is_recovering or not terms.has_directive
 
 
-def _is_well(node: Node, now_ms: int) -> bool:
+def _is_responsive(node: Node, now_ms: int) -> bool:
+    """Whether a peer is connected, answers pings promptly and is not out of sync."""
     is_overdue = node.ping_sent_ms and now_ms - node.ping_sent_ms >= ANSWER_MS
     return node.connected and not (is_overdue or node.handshake or node.pfail or node.fail or node.missed_ms)
 
 
-def longest_pause_ms(context: Context) -> int:
-    """The longest time between two sweeps, or between the ticks of a resting node."""
-    timeout_ms = min(context.settings.node_timeout_ms, 2 * gossip.quiet_ms(context))
+def max_tick_interval_ms(context: Context) -> int:
+    """The longest time between two sweeps, or between the ticks of a quiescent node."""
+    timeout_ms = min(context.settings.node_timeout_ms, 2 * gossip.ping_interval_ms(context))
     return min(timeout_ms // TICKS_PER_TIMEOUT, gossip.RANDOM_PING_EVERY_MS)
