@@ -158,7 +158,8 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
 
     HARD also takes a new id and resets the epochs.
     """
-    me, view = context.myself, context.view
+    me = context.myself
+    view = context.view
     if me.is_primary and not context.dataset.is_empty():
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if me.is_primary:

@@ -15,8 +15,10 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.view import Node
 
-REPORT, QUESTION = 0, 1
-"""The kinds of message. The receiver of a question replies with its own status."""
+REPORT = 0
+"""The kind of a message that needs no reply."""
+QUESTION = 1
+"""The kind of a message whose receiver replies with its own status."""
 REPEAT_MS = 1000
 RETRY_MS_PER_NODE = 100
 
@@ -49,7 +51,8 @@ def send_status(
 
     If `change_key` is given, it is compared instead of the status.
     """
-    link, change_key = node.link, status if change_key is None else change_key
+    link = node.link
+    change_key = status if change_key is None else change_key
     if link is None or not link.connected or node.handshake:
         return False
     sent, sent_ms = link.sent_statuses.get(module, (None, 0))

@@ -82,8 +82,7 @@ from shoal.cluster.state.handoff_records import Handoff
 from shoal.cluster.state.health import Report
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
-from shoal.cluster.state.restoring import restore_view
-from shoal.cluster.state.saved import SavedConfig, saved_config
+from shoal.cluster.state.saved import SavedConfig, restore_view, saved_config
 from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node
@@ -232,7 +231,9 @@ class ClusterMachine:
     def priority_of(self, node: Node) -> int:
         """A replica's `replica-priority`, as far as it is known and applies."""
         report = self.report_of(node)
-        return 0 if node.nofailover else DEFAULT_PRIORITY if report is None else report.priority
+        if node.nofailover:
+            return 0
+        return DEFAULT_PRIORITY if report is None else report.priority
 
     def successor_for_shutdown(self, offsets: dict[str, int]) -> Node | None:
         """Choose the replica to take over, given the acknowledged offsets of those that are online, by ID."""
@@ -291,7 +292,7 @@ class ClusterMachine:
 
     @property
     def has_own_work(self) -> bool:
-        """Whether this node is in the middle of a protocol. Unlike `is_quiescent`, this scans no other node."""
+        """Whether this node is in the middle of a protocol. This scans no other node."""
         return quiescence.has_own_work(self._context)
 
     def next_deadline(self, *, is_quiescent: bool = False) -> int:
@@ -347,7 +348,8 @@ class ClusterMachine:
 
         Resharding sends five of these per slot. Only a change of owner can trigger other rules.
         """
-        context, owners = self._context, self._context.view.slot_owner
+        context = self._context
+        owners = self._context.view.slot_owner
         owner = owners[request.slot]
         reply = admin.handle(context, request)
         if owners[request.slot] is owner:
@@ -483,7 +485,8 @@ def _record_progress(context: MachineContext, event: ReplicationProgress) -> Non
     # The link may have come up and broken again since the last report.
     has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
     if (context.primary_link_up or has_input) and not event.primary_link_up:
-        context.primary_link_lost_ms, context.primary_link_lost_offset = context.now_ms, context.offset
+        context.primary_link_lost_ms = context.now_ms
+        context.primary_link_lost_offset = context.offset
     if has_input:
         data_age.record_sync(context)
     if event.primary_link_up and not context.primary_link_up:
@@ -536,9 +539,13 @@ def _on_settings_changed(context: Context) -> None:
 
 def _apply_settings(context: Context) -> None:
     """Copy the directives into our own entry of the view, and into durable mode."""
-    me, settings = context.myself, context.settings
-    me.tcp_port, me.tls_port, me.bus_port = settings.tcp_port, settings.tls_port, settings.bus_port
-    me.hostname, me.human_name = settings.announce_hostname, settings.announce_human_name
+    me = context.myself
+    settings = context.settings
+    me.tcp_port = settings.tcp_port
+    me.tls_port = settings.tls_port
+    me.bus_port = settings.bus_port
+    me.hostname = settings.announce_hostname
+    me.human_name = settings.announce_human_name
     me.client_address = settings.client_address.without_invalid_ips()
     me.zone = safe_zone(settings.availability_zone)
     me.nofailover = settings.replica_no_failover

@@ -88,7 +88,8 @@ def _receive_light(context: Context, event: MessageReceived, link: Link) -> None
 
     That packet may have arrived before we knew the sender, because a joining node starts with MEET.
     """
-    message, sender = event.message, link.node or context.view.nodes.get(link.sender_id)
+    message = event.message
+    sender = link.node or context.view.nodes.get(link.sender_id)
     if isinstance(message, Publish) and sender is not None and not sender.handshake:
         context.emit(DeliverPublish(message.messages, message.sharded))
 

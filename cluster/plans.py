@@ -61,7 +61,8 @@ def plan_moves(slots: Mapping[str, Sequence[int]], surplus: Mapping[str, int]) -
     spare = {node: deque(sorted(slots[node])) for node in slots}
     moves: list[Move] = []
     while order and left[order[0]] < 0 < left[order[-1]]:
-        target, source = order[0], order[-1]
+        target = order[0]
+        source = order[-1]
         count = min(-left[target], left[source])
         moves.append(Move(source, target, tuple(spare[source].popleft() for _ in range(count))))
         left[target] += count

@@ -37,7 +37,7 @@ class Ticker:
         self._last_random_ping_ms = 0
 
     def next_deadline(self, *, is_quiescent: bool) -> int:
-        """When the next `Tick` is due. This is at most `quiescence.max_tick_interval_ms` away, or else `CRON_MS`."""
+        """When the next `Tick` is due: within `CRON_MS` or `quiescence.max_tick_interval_ms`."""
         context = self._context
         sweep_ms = self._last_sweep_ms + self._sweep_interval_ms(is_quiescent)
         due = max(self.last_cron_ms + CRON_MS, min(sweep_ms, self._random_ping_due_ms()))

@@ -155,7 +155,8 @@ _decode_cached = lru_cache(maxsize=CACHED_TEXTS)(_decode)
 
 
 def _split(tail: bytes, count: int) -> Iterator[tuple[int, bytes]]:
-    offset, end = 0, len(tail)
+    offset = 0
+    end = len(tail)
     for _ in range(count):
         if end - offset < _PREFIX.size:
             raise MalformedPacket("a ping extension is cut off")
@@ -176,7 +177,7 @@ def _forgotten_node(body: bytes) -> ForgottenNode:
 
 
 def _text(body: bytes, is_valid: Callable[[bytes], object], what: str) -> str | None:
-    """A NUL-terminated name, or None for an empty one. Redis allows human names of any length."""
+    """Decode a NUL-terminated name, or None if empty. Redis allows human names of any length."""
     text, terminator, _padding = body.partition(b"\0")
     if not terminator or not is_valid(text):
         raise MalformedPacket(f"the {what} is not valid")

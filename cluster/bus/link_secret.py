@@ -58,13 +58,15 @@ class LinkSigner:
 
     def verify(self, received: bytes) -> bytes:
         """Add received bytes and return the data of the complete frames. Raises FramingError."""
-        buffer, bodies = self._buffer, []
+        buffer = self._buffer
+        bodies = []
         buffer += received
         while len(buffer) >= _LENGTH.size:
             end = _LENGTH.size + _LENGTH.unpack_from(buffer)[0]
             if len(buffer) < end + TAG_BYTES:
                 break
-            body, tag = bytes(buffer[_LENGTH.size : end]), buffer[end : end + TAG_BYTES]
+            body = bytes(buffer[_LENGTH.size : end])
+            tag = buffer[end : end + TAG_BYTES]
             if not hmac.compare_digest(tag, _tag(self._receive_mac, self._frames_received, body)):
                 raise FramingError("a frame was not signed with the cluster's secret")
             self._frames_received += 1

@@ -145,10 +145,13 @@ def _pack(kind: int, header: Header, body: bytes = b"", gossip_count: int = 0, e
 
 def _encode_publish(publish: Publish) -> bytes:
     kind = MessageType.PUBLISHSHARD if publish.sharded else MessageType.PUBLISH
-    pack, size, light_kind = _LIGHT_PUBLISH.pack, _LIGHT_PUBLISH.size, kind | LIGHT_TYPE_BIT
+    pack = _LIGHT_PUBLISH.pack
+    size = _LIGHT_PUBLISH.size
+    light_kind = kind | LIGHT_TYPE_BIT
     parts: list[bytes] = []
     for channel, payload in publish.messages:
-        first, second = len(channel), len(payload)
+        first = len(channel)
+        second = len(payload)
         if publish.header is None:
             head = pack(SIGNATURE, size + first + second, VERSION, 0, light_kind, 0, first, second)
             parts += head, channel, payload
@@ -158,7 +161,8 @@ def _encode_publish(publish: Publish) -> bytes:
 
 
 def _encode_ping(message: Ping) -> bytes:
-    gossip, extensions = message.gossip, message.extensions
+    gossip = message.gossip
+    extensions = message.extensions
     count, tail = (0, b"") if extensions == _NO_EXTENSIONS else encode_extensions(extensions)
     if message.pong_times is not None:
         count += 1
@@ -272,7 +276,7 @@ def _epoch(value: int) -> int:
 
 @lru_cache(maxsize=CACHED_TEXTS)
 def _address(raw: bytes) -> str:
-    """An address, or the empty one for a text such as `${POD_IP}`.
+    """Decode an address. An invalid one, such as `${POD_IP}`, becomes empty.
 
     Redis gossips whatever a node announces. Dropping such packets would cut us off from healthy nodes.
     """
@@ -380,11 +384,14 @@ def _decode_module(packet: bytes, offset: int, header: Header | None) -> Module:
 
 def _light_publishes(data: bytes, max_packet_bytes: int) -> tuple[Publish, int] | None:
     """The valid packets of one kind at the start, and where they end. A busy link carries little else."""
-    unpack, size, available = _LIGHT_PUBLISH.unpack_from, _LIGHT_PUBLISH.size, len(data)
+    unpack = _LIGHT_PUBLISH.unpack_from
+    size = _LIGHT_PUBLISH.size
+    available = len(data)
     wanted = unpack(data)[4] if available >= size else 0
     if (sharded := _IS_SHARDED.get(wanted)) is None:
         return None
-    messages, at = [], 0
+    messages = []
+    at = 0
     while (start := at + size) <= available:
         signature, total, version, _, kind, _, first, second = unpack(data, at)
         if signature != SIGNATURE or version != VERSION or kind != wanted or total != size + first + second:

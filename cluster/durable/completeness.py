@@ -32,7 +32,8 @@ def restore(context: Context, state: TermState, persistence: Persistence, noted:
         noted is not None and noted.shard == state.shard
     )
     if is_vouched_for and state.position >= max(positions):
-        state.complete_at, state.awaits_leader = state.position, True
+        state.complete_at = state.position
+        state.awaits_leader = True
         context.log(Level.NOTICE, "Durable mode: the files have every write that this node has confirmed.")
     elif positions:
         context.log(Level.WARNING, "Durable mode: the files may lack writes that this node has confirmed.")
@@ -40,7 +41,8 @@ def restore(context: Context, state: TermState, persistence: Persistence, noted:
 
 def save(context: Context, state: TermState) -> None:
     """Write, refresh or remove the position in nodes.conf. Runs after every event."""
-    saved, wanted = context.view.saved_position, None
+    saved = context.view.saved_position
+    wanted = None
     if (
         state.persistence in (Persistence.AOF, Persistence.SHUTDOWN)
         and state.is_complete
@@ -55,5 +57,6 @@ def save(context: Context, state: TermState) -> None:
         and saved.persistence is wanted.persistence is Persistence.AOF
     )
     if not is_refresh or context.now_ms >= state.position_saved_ms + REFRESH_MS:
-        context.view.saved_position, state.position_saved_ms = wanted, context.now_ms
+        context.view.saved_position = wanted
+        state.position_saved_ms = context.now_ms
         context.persist(fsync=not is_refresh)

@@ -71,7 +71,8 @@ def _has_left(context: Context, state: TermState, node: Node) -> bool:
 
     Other servers do not say so. They keep sending packets, but no status.
     """
-    timeout_ms, heard_ms = context.settings.node_timeout_ms, node.data_received_ms
+    timeout_ms = context.settings.node_timeout_ms
+    heard_ms = node.data_received_ms
     since_ms, last_ms = state.quiet.get(node.id, (0, 0))
     if not since_ms or heard_ms > last_ms + 2 * timeout_ms:
         since_ms = heard_ms  # a status may have been lost in the gap
@@ -81,7 +82,9 @@ def _has_left(context: Context, state: TermState, node: Node) -> bool:
 
 def leave(context: Context) -> None:
     """Turn the mode off on this node, and tell the shard."""
-    context.terms, context.view.promised_term, context.view.saved_position = None, NO_TERM, None
+    context.terms = None
+    context.view.promised_term = NO_TERM
+    context.view.saved_position = None
     context.view.retired = frozenset()
     context.persist(fsync=True)
     for node in Shard.of(context.view, context.myself).nodes:

@@ -48,9 +48,11 @@ def apply_setting(context: Context) -> None:
 
     A primary that is already running when the mode is turned on has all of its shard's writes.
     """
-    state, has_directive = context.terms, bool(context.settings.durable_replicas)
+    state = context.terms
+    has_directive = bool(context.settings.durable_replicas)
     if state is not None:
-        had_directive, state.has_directive = state.has_directive, has_directive
+        had_directive = state.has_directive
+        state.has_directive = has_directive
         if had_directive and not has_directive and not followers.has_durable_primary(context, state):
             followers.leave(context)
     elif has_directive:
@@ -68,7 +70,8 @@ def record_marker(
 
     A full sync can move the dataset backwards. It is then incomplete until it has caught up again.
     """
-    context.marker, state = marker, context.terms
+    context.marker = marker
+    state = context.terms
     if state is not None:
         if state.is_complete and state.marker is not None:
             state.complete_at = state.position
@@ -130,8 +133,11 @@ def advance(context: SlotContext, state: TermState) -> None:
         followers.leave(context)
         return
     if me.shard_id != state.shard:
-        persistence, state = state.persistence, TermState(me.shard_id, state.dataset_marker)
-        context.terms, context.view.promised_term, state.persistence = state, NO_TERM, persistence
+        persistence = state.persistence
+        state = TermState(me.shard_id, state.dataset_marker)
+        context.terms = state
+        context.view.promised_term = NO_TERM
+        state.persistence = persistence
     if context.topology_changed or not state.nodes:
         update_nodes(context, state)
     if state.marker is None:
@@ -145,7 +151,9 @@ def advance(context: SlotContext, state: TermState) -> None:
             _continue_takeover(context, state, has_won)
     elif me.is_replica and not state.is_candidate:
         state.proposed = state.won = None
-        state.waiting_since_ms, state.force_at_ms, state.obstacle = 0, 0, ""
+        state.waiting_since_ms = 0
+        state.force_at_ms = 0
+        state.obstacle = ""
     state.leading = state.won if me.is_primary and not _doubts_files(context, state) else None
     state.awaits_leader &= state.leading is None
     if context.view.spec is not None and _needs_record(context, state):
@@ -159,11 +167,13 @@ def update_nodes(context: Context, state: TermState) -> None:
 
     The save is durable, because a node that restarts without data must know whom to ask.
     """
-    view, shard = context.view, Shard.of(context.view, context.myself).nodes
+    view = context.view
+    shard = Shard.of(context.view, context.myself).nodes
     retired = frozenset(node.id for node in shard if _is_retired(view, state, node))
     nodes = frozenset(node.id for node in shard) - retired
     if (nodes, retired) != (state.nodes, view.retired):
-        state.nodes, view.retired = nodes, retired
+        state.nodes = nodes
+        view.retired = retired
         context.persist(fsync=True)
     for node in state.statuses.keys() - nodes:
         del state.statuses[node]
@@ -221,7 +231,8 @@ def _update_record(context: SlotContext, state: TermState) -> None:
 
     Promises are added even without keepers, because the first ones must learn of all terms.
     """
-    view, marker = context.view, state.copied
+    view = context.view
+    marker = state.copied
     if view.promised_term > view.record.entry(state.shard).term:
         keepers.add(context, Record({state.shard: ShardEntry(view.promised_term)}))
     if marker is not None and marker != state.recorded and marker.term == state.leading:
@@ -248,7 +259,8 @@ def drop_stale_members(context: SlotContext) -> None:
 
     No shard must wait for us once we have left it, nor for the members from before the mode was off.
     """
-    me, view = context.myself, context.view
+    me = context.myself
+    view = context.view
     for shard, entry in view.record.shards.items():
         if shard != me.shard_id and me.id in entry.members:
             keepers.add(context, Record({shard: entry._replace(members=entry.members - {me.id})}))
@@ -276,7 +288,8 @@ def withdraw(context: Context) -> None:
 
 def is_primary_behind(context: Context) -> bool:
     """Whether our primary is waiting for a term, with older data than ours or without the directive."""
-    state, primary = context.terms, context.myself.primary
+    state = context.terms
+    primary = context.myself.primary
     if state is None or primary is None or (status := state.statuses.get(primary.id)) is None:
         return False
     is_waiting = status.wants_to_lead and not status.is_leading
@@ -291,7 +304,8 @@ def begin_takeover(context: Context) -> None:
     CLUSTER FAILOVER TAKEOVER makes this node a primary at once. It then tries to win a term as usual.
     """
     if (state := context.terms) is not None:
-        state.force_at_ms, state.waiting_since_ms = context.now_ms + _proposal_timeout_ms(context), 0
+        state.force_at_ms = context.now_ms + _proposal_timeout_ms(context)
+        state.waiting_since_ms = 0
         state.awaits_leader = False
         state.answered.clear()
 
@@ -310,7 +324,8 @@ def _continue_takeover(context: Context, state: TermState, has_won: bool) -> Non
         if is_early or heard.intersection(state.nodes_ahead) or _is_quorum(context, state, heard):
             return
         _propose(context, state)
-        state.won, state.complete_at = state.proposed, state.position
+        state.won = state.proposed
+        state.complete_at = state.position
         context.log(Level.WARNING, "Durable mode: taking over without a quorum. Writes may be lost.")
     members = state.marker.members if state.marker is not None else ()
     if not (has_won and all(each.is_write_quorum({me, *heard}, state.nodes) for each in members)):
@@ -326,7 +341,8 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
 
     A proposal interrupts replication. So we ask for fresh statuses first, and propose only if we would win.
     """
-    if state.won != (greatest := _greatest_term(context, state)):
+    greatest = _greatest_term(context, state)
+    if state.won != greatest:
         if state.nodes_ahead:
             state.won = None  # a later term has begun, and its leader may be our replica by now
         if not state.waiting_since_ms:
@@ -339,9 +355,11 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
         promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
         if not (_is_term_agreed(context, state) and _is_quorum(context, state, promised)):
             return False
-        state.won, state.complete_at = state.proposed, state.position
+        state.won = state.proposed
+        state.complete_at = state.position
         context.log(Level.NOTICE, f"Durable mode: won term {context.view.promised_term.number}.")
-    state.waiting_since_ms, state.obstacle = 0, ""
+    state.waiting_since_ms = 0
+    state.obstacle = ""
     return True
 
 
@@ -395,7 +413,9 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
     up. If there are too many such nodes, we need all nodes instead: any write that has survived
     is on one of them. That includes the nodes known only to a primary that is back but still marked FAIL.
     """
-    me, marker, position = context.myself.id, state.marker, state.position
+    me = context.myself.id
+    marker = state.marker
+    position = state.position
     behind = [
         node for node, status in state.statuses.items() if node in others and status.position <= position
     ]
@@ -408,10 +428,8 @@ def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> 
     )
     if is_enough and not is_doubtful:
         return True
-    return _possible_holders(context, state).union(*(state.statuses[node].nodes for node in behind)) <= {
-        me,
-        *behind,
-    }
+    required = _possible_holders(context, state).union(*(state.statuses[node].nodes for node in behind))
+    return required <= {me, *behind}
 
 
 def _doubts_files(context: Context, state: TermState) -> bool:
@@ -424,7 +442,8 @@ def _doubts_files(context: Context, state: TermState) -> bool:
     """
     if not state.awaits_leader:
         return False
-    view, others = context.view, state.nodes - {context.myself.id}
+    view = context.view
+    others = state.nodes - {context.myself.id}
     connected = {node for node in others if _is_reachable(view, node) and view.nodes[node].connected}
     members = state.marker.ids if state.marker is not None else others
     heard = others & state.statuses.keys()
@@ -451,7 +470,8 @@ def _possible_holders(context: Context, state: TermState) -> frozenset[str]:
 
     The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
     """
-    view, nodes = context.view, nodes_in_shard(context.view, state)
+    view = context.view
+    nodes = nodes_in_shard(context.view, state)
     is_current = keepers.is_in_force(view) or _is_fenced(context, state)
     return nodes | view.record.entry(state.shard).members if is_current else nodes
 
@@ -470,6 +490,7 @@ def _may_be_replaced(context: Context, state: TermState) -> bool:
 def _propose(context: Context, state: TermState) -> None:
     """Propose a term above all known ones, and promise it ourselves."""
     state.proposed = Term(_greatest_term(context, state).number + 1, context.myself.id)
+    assert state.proposed > context.view.promised_term
     _promise(context, state, state.proposed)
 
 
@@ -492,7 +513,8 @@ def _announce(context: Context, state: TermState) -> None:
     lacks_primary_link = context.myself.is_replica and not context.primary_link_up
     is_asking = bool(state.waiting_since_ms) or state.complete_at is None or lacks_primary_link
     is_asking |= state.awaits_leader
-    status, kind = _status(context, state), QUESTION if is_asking or not state.has_directive else REPORT
+    status = _status(context, state)
+    kind = QUESTION if is_asking or not state.has_directive else REPORT
     change_key = status._replace(position=NO_POSITION), state.waiting_since_ms
     poll_ms = exchange.retry_ms(context) // QUESTIONS_PER_RETRY
     every_ms = poll_ms if is_asking else max(context.settings.node_timeout_ms, poll_ms)

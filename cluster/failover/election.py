@@ -42,15 +42,14 @@ REPEAT_REASON_MS = 10_000
 
 def advance(context: FailoverContext) -> None:
     """Start, continue or abandon this replica's election. Runs after every event."""
-    primary, manual = context.myself.primary, context.manual
+    primary = context.myself.primary
+    manual = context.manual
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
     # first, and by then the primary may be accepting writes again.
     is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
-    must_rescue = terms.is_primary_behind(context) or old_files.must_be_replaced(primary)
+    is_primary_stale = terms.is_primary_behind(context) or old_files.must_be_replaced(primary)
     terms.withdraw(context)
-    if primary is None or not (
-        must_rescue or ((primary.slot_count or context.view.handoffs) and (primary.fail or is_manual))
-    ):
+    if primary is None or not (is_primary_stale or _needs_failover(context, primary, is_manual)):
         _abandon_attempt(context)
         return
     if reason := _reason_not_to_run(context, is_manual):
@@ -66,7 +65,7 @@ def advance(context: FailoverContext) -> None:
         if context.now_ms < start_at_ms(context):
             _log_obstacle(context, "waiting the delay before a new failover can start")
         elif terms.may_take_over(context):
-            _request_votes(context, primary, is_manual or must_rescue)
+            _request_votes(context, primary, is_manual or is_primary_stale)
     elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
         _log_obstacle(context, "the failover attempt expired")
         votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
@@ -76,9 +75,15 @@ def advance(context: FailoverContext) -> None:
     elif epoch := _won_epoch(context, primary):
         _win(context, primary, epoch)
     elif not is_manual and _should_ask_again(context, primary):
-        _request_votes(context, primary, must_rescue)
+        _request_votes(context, primary, is_primary_stale)
     else:
         _log_obstacle(context, "waiting for votes")
+
+
+def _needs_failover(context: Context, primary: Node, is_manual: bool) -> bool:
+    """Whether our primary has slots or a handoff, and has failed or is to be replaced by request."""
+    has_data = bool(primary.slot_count or context.view.handoffs)
+    return has_data and (primary.fail or is_manual)
 
 
 def can_start(context: Context) -> bool:
@@ -125,8 +130,10 @@ def _reason_not_to_run(context: Context, is_manual: bool) -> str | None:
     """
     if is_manual and not context.is_follower:
         return _reason_bound(context)
-    if (reason := _reason_ineligible(context)) or context.terms is None or context.election.requested:
+    if reason := _reason_ineligible(context):
         return reason
+    if context.terms is None or context.election.requested:
+        return None
     if context.view.is_majority_where(lambda node: node.connected):
         return None
     return f"a majority of the {context.view.voters.name} is not connected"
@@ -298,7 +305,8 @@ def _log_obstacle(context: FailoverContext, reason: str) -> None:
     """Log why the failover cannot proceed. Repetitions are rate-limited."""
     if context.logged_obstacle == reason and context.now_ms - context.logged_obstacle_ms < REPEAT_REASON_MS:
         return
-    context.logged_obstacle, context.logged_obstacle_ms = reason, context.now_ms
+    context.logged_obstacle = reason
+    context.logged_obstacle_ms = context.now_ms
     context.log(Level.NOTICE, f"Currently unable to failover: {reason}.")
 
 
@@ -317,12 +325,14 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     wait_ms = REPEAT_DELAY_MS << len(election.votes)
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
     election.requested_ms = election.requested_ms or context.now_ms
-    election.epoch, election.votes[epoch] = epoch, context.own_vote | old_files.vote_of(context, primary)
+    election.epoch = epoch
+    election.votes[epoch] = context.own_vote | old_files.vote_of(context, primary)
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
     reconfiguration.introduce_candidate(context)
-    if primary.fail and not (is_forced and primary.has_resigned):  # its choice needs no rivals
+    was_chosen_by_primary = is_forced and primary.has_resigned
+    if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
         context.broadcast(Fail(context.header(), primary.id))
     election.needs_check = not is_forced and data_age.needs_check(context)
     flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE

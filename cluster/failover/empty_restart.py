@@ -94,7 +94,8 @@ def advance(context: FailoverContext) -> None:
 
 def awaited_replicas(context: FailoverContext) -> list[Node]:
     """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
-    view, settings = context.view, context.settings
+    view = context.view
+    settings = context.settings
     is_empty = view.refuses_psync and context.myself.owns_slots and context.dataset.is_empty()
     if not (is_empty and settings.keeps_layout) or settings.allows_data_loss or context.terms is not None:
         return []
@@ -133,7 +134,8 @@ def _grace_ms(context: Context) -> int:
 
 def _replicas_with_data(context: FailoverContext) -> list[Node]:
     """Return the replicas that have shown newer data than ours."""
-    newer, replicas = context.silence.newer, context.myself.replicas
+    newer = context.silence.newer
+    replicas = context.myself.replicas
     return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
 
 
@@ -164,7 +166,8 @@ def _name_successor(context: FailoverContext) -> None:
 
     Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps.
     """
-    silence, me = context.silence, context.myself
+    silence = context.silence
+    me = context.myself
     ahead = [node for node in me.replicas if node.id in silence.newer]
     wait_ms = min(STAMPS_MS, context.settings.node_timeout_ms // 2)  # or the usual election comes first
     if not ahead or (ahead != me.replicas and context.now_ms < silence.since_ms + wait_ms):

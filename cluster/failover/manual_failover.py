@@ -66,9 +66,10 @@ def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
             _start(context)
         return
     is_durable = context.terms is not None and context.terms.marker is not None
-    is_safe_alone = is_durable or context.myself.primary.has_resigned
+    may_force = is_durable or context.myself.primary.has_resigned
     may_lead = context.has_shard_data and not (context.is_follower or context.myself.nofailover)
-    if may_lead and (is_safe_alone if force else context.primary_link_up or _needs_no_link(context)):
+    loses_no_write = may_force if force else (context.primary_link_up or _needs_no_link(context))
+    if may_lead and loses_no_write:
         _record_fault(context, context.myself.primary)
         request(context, force=force)
     else:

@@ -40,7 +40,8 @@ def migrate(context: FailoverContext) -> None:
 
     Source: Redis Cluster specification, "Replica migration".
     """
-    me, view = context.myself, context.view
+    me = context.myself
+    view = context.view
     if me.primary is None or not context.settings.allow_replica_migration or not view.state_ok:
         return
     if context.terms is not None:
@@ -62,9 +63,12 @@ def migrate(context: FailoverContext) -> None:
         for replica in replicas
         for orphan in orphans
     ]
-    if moves and (best := min(moves))[2] == me.id:
-        context.log(Level.NOTICE, f"Migrating to orphaned master {best[3]}")
-        ownership.become_replica(context, view.nodes[best[3]])
+    if not moves:
+        return
+    _, _, replica_id, orphan_id = min(moves)
+    if replica_id == me.id:
+        context.log(Level.NOTICE, f"Migrating to orphaned master {orphan_id}")
+        ownership.become_replica(context, view.nodes[orphan_id])
 
 
 def _zone_cost(replica: Node, replicas: list[Node], orphan: Node) -> tuple[bool, bool]:

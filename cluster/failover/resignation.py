@@ -38,7 +38,8 @@ DISK_TESTS = 3
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:
-    context.health, context.why_not_serving = event.health, event.why_not_serving
+    context.health = event.health
+    context.why_not_serving = event.why_not_serving
     context.is_unlinked = event.is_unlinked
 
 
@@ -83,10 +84,10 @@ def _unlinked_successors(context: FailoverContext) -> list[Node]:
     replicas = context.myself.replicas
     if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
         return []
-    if not all(
-        node.is_working and (each := reports.of(context, node)) and each.is_complete for node in replicas
-    ):
-        return []
+    for node in replicas:
+        report = reports.of(context, node)
+        if not node.is_working or report is None or not report.is_complete:
+            return []
     offset = max(node.replication_offset for node in (context.myself, *replicas))
     return [node for node in replicas if node.replication_offset == offset]
 
@@ -121,8 +122,8 @@ def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> N
         return (
             "too few voters can vote" if missing == successors.NO_MAJORITY else "too few nodes have its data"
         )
-    left = len(replicas) - 1 + (context.myself in able)
-    if left < context.settings.durable_replicas:
+    confirming_nodes = len(replicas) - 1 + (context.myself in able)
+    if confirming_nodes < context.settings.durable_replicas:
         return "too few nodes could confirm the writes of a new primary"
     untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
     # A spare that has just joined may still be writing its files, and is no durable member yet.
@@ -150,10 +151,10 @@ def _candidates_for_force(context: FailoverContext, healthy: dict[Node, Report])
     """Return the healthy replicas that lack a link only because of this primary's fault."""
     if context.terms is None:
         return {node: healthy[node] for node in _unlinked_successors(context) if node in healthy}
-    is_to_blame = context.is_unlinked and (
+    prevents_links = context.is_unlinked and (
         context.settings.awaits_records or not context.awaits_first_replica
     )
-    if not (is_to_blame or context.health in (Health.STUCK, Health.UNSAVED)):
+    if not (prevents_links or context.health in (Health.STUCK, Health.UNSAVED)):
         return {}
     return {
         node: report for node, report in healthy.items() if report.members and not _is_linked(context, node)
@@ -176,9 +177,12 @@ def _request_handover(context: FailoverContext, state: Resignation, successor: N
 
     The next attempt waits until the voters may vote for another replica.
     """
-    settings, why = context.settings, context.why_not_serving
+    settings = context.settings
+    why = context.why_not_serving
     wait_ms = settings.manual_failover_timeout_ms + voting.REVOTE_FACTOR * settings.node_timeout_ms
-    state.next_attempt_ms, state.disk_tests, state.logged = context.now_ms + wait_ms, 0, ""
+    state.next_attempt_ms = context.now_ms + wait_ms
+    state.disk_tests = 0
+    state.logged = ""
     state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}
     context.log(Level.WARNING, f"This primary asks replica {successor.id} to take over, because {why}.")
     context.record_own(Kind.ROLE, f"asked {successor.id} to take over, because {why}")

@@ -54,7 +54,8 @@ def current(context: Context) -> str:
 
 def advance(context: Context) -> None:
     """Relabel the dataset if our shard's ID has changed, and save the former ID. Runs after every event."""
-    view, shard_id = context.view, context.myself.shard_id
+    view = context.view
+    shard_id = context.myself.shard_id
     if context.data_shard == shard_id or not context.has_shard_data or not current(context):
         return
     if context.data_shard and context.data_shard not in view.former_shards:

@@ -44,7 +44,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
 
     Source: Redis Cluster specification, "Replica election and promotion".
     """
-    view, me = context.view, context.myself
+    view = context.view
+    me = context.myself
     if not view.votes(me):
         return
     refusal = _reason_to_deny(context, sender, header)
@@ -59,7 +60,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
         sender.primary.voted_about_ms = context.now_ms
-        sender.primary.voted_for, sender.primary.voted_in_epoch = sender.id, view.current_epoch
+        sender.primary.voted_for = sender.id
+        sender.primary.voted_in_epoch = view.current_epoch
     if sender.primary is me.primary:
         context.election = Election()
     context.persist(fsync=True)
@@ -88,7 +90,8 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:
     """Return the first condition of `grant_or_deny_vote` that the request violates, or None."""
-    view, primary = context.view, sender.primary
+    view = context.view
+    primary = sender.primary
     if reconfiguration.has_older_list(context, sender):
         return "its list of voters is outdated"
     if header.current_epoch < view.current_epoch:

@@ -134,7 +134,8 @@ def _may_seem_exited(context: Context) -> bool:
     Why it matters: clients may reach us again before the bus does. Their writes would be lost.
     The rule: the others do not wait for the node timeout, so neither do we. We stop serving, as at startup.
     """
-    view, me = context.view, context.myself
+    view = context.view
+    me = context.myself
     if not (me.owns_slots and _allows_fast_failover(context)) or all(map(view.has_live_link, me.replicas)):
         return False
     return view.is_majority_where(lambda node: not view.has_live_link(node))

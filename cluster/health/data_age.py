@@ -51,7 +51,8 @@ def _limit_ms(context: Context) -> int:
 def count(context: Context, elapsed_ms: int) -> None:
     """Add up each replica's time out of sync, and mark those beyond the limit. Runs in each sweep."""
     step_ms = min(elapsed_ms, max(context.settings.node_timeout_ms, MAXIMUM_STEP_MS))
-    nodes, absent = context.view.nodes.values(), []
+    nodes = context.view.nodes.values()
+    absent = []
     for node in nodes:
         if node.primary is not None and not _is_in_sync(context, node):
             absent.append(node)
@@ -98,7 +99,8 @@ def receive_header(sender: Node, header: Header) -> None:
 
 def record_sync(context: Context) -> None:
     """Reset this replica's time out of sync, because the primary link has carried data."""
-    context.myself.missed_ms, context.myself.is_outdated = 0, False
+    context.myself.missed_ms = 0
+    context.myself.is_outdated = False
 
 
 def record_missed_import(context: Context) -> None:
@@ -123,13 +125,15 @@ def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> N
     if view.recent_offset is not None and is_snapshot != view.recent_is_snapshot:
         context.myself.is_outdated |= context.primary_last_seen_ms is None
         context.persist(fsync=True)
-    context.has_current_files, view.recent_is_snapshot = are_current, is_snapshot
+    context.has_current_files = are_current
+    view.recent_is_snapshot = is_snapshot
     save(context)
 
 
 def save(context: Context) -> None:
     """Update `recent_offset`. Setting or clearing it is saved at once, but a new value can wait."""
-    view, me = context.view, context.myself
+    view = context.view
+    me = context.myself
     is_recent = me.is_replica and context.has_shard_data and not me.is_outdated
     was_saved = view.recent_offset is not None
     if is_recent and context.has_current_files and context.terms is None:
@@ -145,7 +149,8 @@ def _refresh_offset(context: Context) -> None:
 
     An AOF has no offset. If all nodes lose power, this one must still rank before an absent sibling.
     """
-    offset, (saved_offset, saved_ms) = context.view.recent_offset, context.refreshed_offset
+    offset = context.view.recent_offset
+    saved_offset, saved_ms = context.refreshed_offset
     if offset and offset != saved_offset and context.now_ms >= saved_ms + context.settings.node_timeout_ms:
         context.refreshed_offset = offset, context.now_ms
         context.persist(fsync=True)
@@ -156,7 +161,8 @@ def _refresh_offset(context: Context) -> None:
 
 def needs_check(context: Context) -> bool:
     """Whether this replica's own clock cannot show that its data is recent."""
-    primary, seen_ms = context.myself.primary, context.primary_last_seen_ms
+    primary = context.myself.primary
+    seen_ms = context.primary_last_seen_ms
     if not context.settings.replica_validity_factor or (primary is not None and primary.has_resigned):
         return False
     if context.terms is not None and context.terms.marker is not None:

@@ -39,7 +39,9 @@ def health_of(context: Context, node: Node) -> Health:
 
 def _own_report(context: Context) -> Report:
     """Build this node's report."""
-    me, settings, terms = context.myself, context.settings, context.terms
+    me = context.myself
+    settings = context.settings
+    terms = context.terms
     has_link = me.is_replica and context.primary_link_up
     down_ms = context.now_ms - max(context.primary_link_lost_ms, me.created_ms)
     return Report(
@@ -66,7 +68,8 @@ def announce(context: Context) -> None:
     has_broken_node = _has_broken_node(context)
     if not (context.settings.single_shard or has_broken_node or context.had_broken_node):
         return
-    context.had_broken_node, report = has_broken_node, _own_report(context)
+    context.had_broken_node = has_broken_node
+    report = _own_report(context)
     context.reports = {node: heard for node, heard in context.reports.items() if node in view.nodes}
     for node in view.others():
         if view.size <= 1 or view.spec or node.is_in_shard_of(view.myself):

@@ -419,9 +419,11 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
     if MessageFlag.EXT_DATA in message.header.message_flags and extensions == _NO_EXTENSIONS:
         return
     sender.zone = extensions.zone or ""
-    hostname, human_name = extensions.hostname or "", safe_human_name(extensions.human_name or "")
+    hostname = extensions.hostname or ""
+    human_name = safe_human_name(extensions.human_name or "")
     if (sender.hostname, sender.human_name) != (hostname, human_name):
-        sender.hostname, sender.human_name = hostname, human_name
+        sender.hostname = hostname
+        sender.human_name = human_name
         context.changed()
         context.persist()
     client_address = extensions.client_address if _supports_client_addresses(sender) else NO_CLIENT_ADDRESS

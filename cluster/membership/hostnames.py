@@ -35,7 +35,8 @@ def is_out_of_contact(node: Node, now_ms: int) -> bool:
 
 def on_resolved(context: Context, event: HostnameResolved) -> None:
     """Try a new address. One that has already failed is tried only once per node timeout."""
-    settings, found = context.settings, [links.outside_ip(context, ip) for ip in event.addresses]
+    settings = context.settings
+    found = [links.outside_ip(context, ip) for ip in event.addresses]
     for node in context.view.others():
         if node.hostname != event.hostname or not is_out_of_contact(node, context.now_ms):
             continue
@@ -43,7 +44,8 @@ def on_resolved(context: Context, event: HostnameResolved) -> None:
         if not free or not node.bus_port or node.ip in found:
             continue
         if free[0] != node.resolved_ip or context.now_ms - node.resolved_ms > settings.node_timeout_ms:
-            node.resolved_ip, node.resolved_ms = free[0], context.now_ms
+            node.resolved_ip = free[0]
+            node.resolved_ms = context.now_ms
             port, _ = links.ports_of(context, node)
             links.set_address(context, node, free[0], port, node.bus_port)
 

@@ -129,13 +129,11 @@ def recycle_stalled(context: Context) -> None:
     timeout = context.settings.node_timeout_ms
     for node in context.view.others():
         link = node.link
-        if (
-            link is not None
-            and context.now_ms - link.created_ms > timeout
-            and node.ping_sent_ms
-            and context.now_ms - node.ping_sent_ms > timeout // 2
-            and (context.now_ms - node.data_received_ms > timeout // 2 or not link.connected)
-        ):
+        if link is None or not node.ping_sent_ms or context.now_ms - link.created_ms <= timeout:
+            continue
+        is_pong_overdue = context.now_ms - node.ping_sent_ms > timeout // 2
+        is_node_quiet = context.now_ms - node.data_received_ms > timeout // 2
+        if is_pong_overdue and (is_node_quiet or not link.connected):
             close(context, node)
 
 
@@ -157,10 +155,13 @@ def close_all(context: Context) -> None:
     for link_id in list(context.view.links):
         close_link(context, link_id)
     for node in context.view.others():
-        node.link, node.ping_sent_ms, node.refused_ms = None, 0, 0
+        node.link = None
+        node.ping_sent_ms = 0
+        node.refused_ms = 0
         if node.handshake:
             # The other side may have given up its half of the handshake meanwhile.
-            node.created_ms, node.meet = context.now_ms, True
+            node.created_ms = context.now_ms
+            node.meet = True
 
 
 def forget(context: Context, node: Node) -> None:
@@ -213,7 +214,8 @@ def expire_handshakes(context: Context) -> None:
 
 def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     """Give `node` the id in its reply. Return False if we already know a node with that id."""
-    known, (port, _) = context.view.nodes.get(header.sender), ports_of(context, node)
+    known = context.view.nodes.get(header.sender)
+    port, _ = ports_of(context, node)
     if known is not None:
         context.log(
             Level.VERBOSE, f"Handshake: we already know node {header.sender}, updating the address if needed."
@@ -242,7 +244,8 @@ def clear_address(context: Context, node: Node, occupant: str) -> None:
     newcomer = context.view.nodes.get(occupant)
     is_new = newcomer is None or newcomer.has_joined_after(node, context.myself)
     node.taken_by = occupant if is_new else ""
-    node.noaddr, node.ip = True, ""
+    node.noaddr = True
+    node.ip = ""
     if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
         node.tcp_port = node.tls_port = node.bus_port = 0
     close(context, node)
@@ -266,8 +269,11 @@ def set_address(
     secondary_port = known_ports[1] if header is None else header.secondary_port
     if (node.ip, node.bus_port, *known_ports) == (ip, bus_port, port, secondary_port):
         return
-    node.ip, node.noaddr, node.former_address = ip, False, None
-    node.was_connected, node.refused_ms = False, 0
+    node.ip = ip
+    node.noaddr = False
+    node.former_address = None
+    node.was_connected = False
+    node.refused_ms = 0
     learn_ports(context, node, port, bus_port, secondary_port)
     close(context, node)
     connect(context, node)
@@ -282,7 +288,8 @@ def apply_announced_ip(context: Context) -> None:
     """Use `cluster-announce-ip` as far as possible. Without it, the next packet shows our address."""
     announced = context.settings.announce_ip
     if announced != context.announced_ip:
-        context.announced_ip, context.bus_ip = announced, bus_address(announced)
+        context.announced_ip = announced
+        context.bus_ip = bus_address(announced)
         context.myself.ip = announced if is_address(announced) else ""
 
 
@@ -321,9 +328,11 @@ def outside_ip(context: Context, ip: str) -> str:
 
     A name may lead to a node on this machine by loopback. Other machines need our address for it.
     """
-    settings, own = context.settings, context.myself.ip
+    settings = context.settings
+    own = context.myself.ip
     is_known = own and context.has_seen_own_ip and not (context.announced_ip or is_loopback(own))
-    return own if (settings.seeds or settings.resolve_hostnames) and is_known and is_loopback(ip) else ip
+    uses_names = settings.seeds or settings.resolve_hostnames
+    return own if uses_names and is_known and is_loopback(ip) else ip
 
 
 def learn_own_ip(context: Context, local_ip: str, *, is_meet: bool = False) -> None:

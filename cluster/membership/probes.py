@@ -37,7 +37,8 @@ def receive_reply(context: Context, probed: Node, sender: Node | None, answer: P
     if sender is None:
         return
     if sender is probed:
-        probed.ping_sent_ms, probed.pong_received_ms = 0, context.now_ms
+        probed.ping_sent_ms = 0
+        probed.pong_received_ms = context.now_ms
     elif probed.handshake:
         links.complete_handshake(context, probed, answer.header)
     else:

@@ -64,7 +64,8 @@ _HANDOFFS = "shoal-handoffs/"
 They must change atomically with the slots, and no new field works everywhere: Redis refuses one in a node's
 line, and Shoal 0.1 in the vars line. Every server replaces its own name with the configured one at startup.
 """
-_TO_NAME, _FROM_NAME = str.maketrans(":,", "_/"), str.maketrans("_/", ":,")
+_TO_NAME = str.maketrans(":,", "_/")
+_FROM_NAME = str.maketrans("_/", ":,")
 
 FLAG_NAMES = {
     "myself": NodeFlag.MYSELF,
@@ -156,7 +157,8 @@ def _portable(node: SavedNode, by_id: dict[str, SavedNode]) -> SavedNode:
     Valkey 8.1 aborts unless a replica has its primary's shard id. While roles change, the ids may differ, and
     replicas may form a chain or a cycle.
     """
-    head, seen = node, set()
+    head = node
+    seen = set()
     while head.primary in by_id and head.id not in seen:
         seen.add(head.id)
         head = by_id[head.primary]
@@ -230,7 +232,8 @@ def _with_safe_names(text: str) -> str:
 def _parse_lines(text: str, tls_cluster: bool, warn: Warn) -> tuple[list[NodeLine], tuple[int, int] | None]:
     """Return the node lines and, if there is a vars line, the current epoch and the last vote epoch."""
     rows = text.split("\n")
-    lines, epochs = [], None
+    lines = []
+    epochs = None
     for number, row in enumerate(rows, 1):
         if not row.strip() or row.lstrip().startswith("#"):  # templates add comments
             continue
@@ -253,7 +256,8 @@ def _parse_lines(text: str, tls_cluster: bool, warn: Warn) -> tuple[list[NodeLin
 def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
     """The two epochs. Like Redis, this skips variables of later versions."""
     words = line.split()[1:]
-    names, values = words[::2], words[1::2]
+    names = words[::2]
+    values = words[1::2]
     if len(names) != len(values) or any(names.count(name) != 1 for name in _EPOCHS):
         raise ValueError("the vars line does not name currentEpoch and lastVoteEpoch once each")
     current, last_vote = (_number(values[names.index(name)], name, MAX_EPOCH) for name in _EPOCHS)
@@ -359,9 +363,11 @@ def _with_address(node: SavedNode, text: str, tls_cluster: bool) -> SavedNode:
         raise ValueError(f"{hostname!r} is not a hostname")
     fields = _fields(rest[1:])
     if "tcp-port" in fields or (tls_cluster and "tls-port" not in fields):
-        tcp_port, tls_port = _number(fields.get("tcp-port", "0"), "tcp-port", 65535), port
+        tcp_port = _number(fields.get("tcp-port", "0"), "tcp-port", 65535)
+        tls_port = port
     else:
-        tcp_port, tls_port = port, _number(fields.get("tls-port", "0"), "tls-port", 65535)
+        tcp_port = port
+        tls_port = _number(fields.get("tls-port", "0"), "tls-port", 65535)
     return replace(
         node,
         ip=match["ip"],
@@ -404,7 +410,8 @@ def _slot_range(word: str) -> tuple[int, int]:
     match = _match_slots(word)
     if match is None:
         raise ValueError(f"{word!r} is neither a slot nor a range of slots")
-    first, last = int(match[1]), int(match[2] or match[1])
+    first = int(match[1])
+    last = int(match[2] or match[1])
     if not first <= last < SLOT_COUNT:
         raise ValueError(f"{word!r} is not a range within 0-{SLOT_COUNT - 1}")
     return first, last

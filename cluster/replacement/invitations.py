@@ -9,8 +9,9 @@ from shoal.cluster.state.markers import format_ids, parse_ids, parse_number
 
 MODULE_ID = int.from_bytes(b"ShoalInv")
 """Invitations and their answers travel as MODULE messages, which other servers ignore."""
-INVITATION, ANSWER = 0, 1
-"""The kinds of that message. An answer is the reason for a refusal, or empty."""
+INVITATION = 0
+ANSWER = 1
+"""The kind of a reply. Its payload is the reason for a refusal, or empty."""
 
 
 class Membership(StrEnum):

@@ -45,7 +45,8 @@ def receive_invitation(
         invitation = Invitation.decode(message.payload)
     except ValueError:
         return
-    me, reason = context.myself, ""
+    me = context.myself
+    reason = ""
     if invitation.occupant == me.id:
         reason = _why_unavailable(context, invitation) or _why_misconfigured(context, invitation)
         if not reason and invitation.membership is Membership.STRANGER:
@@ -62,7 +63,8 @@ def receive_invitation(
 
 def _why_unavailable(context: Context, invitation: Invitation) -> str:
     """Explain why this node is in use or must stay out. Empty if it is free to join."""
-    view, membership = context.view, invitation.membership
+    view = context.view
+    membership = invitation.membership
     if membership is Membership.REMOVED:
         return "it was removed with CLUSTER FORGET"
     if membership is Membership.JOINED or view.replaces & invitation.lost:
@@ -145,9 +147,9 @@ def _join(context: ReplacementContext, invitation: Invitation, primary: Node) ->
 def _save_replaced_ids(context: ReplacementContext, invitation: Invitation) -> None:
     """Save the IDs of the lost nodes that we replace."""
     view = context.view
-    if new := {
-        node_id for node_id in invitation.lost - view.replaces if not gossip.is_forgotten(context, node_id)
-    }:
+    unrecorded = invitation.lost - view.replaces
+    new = {node_id for node_id in unrecorded if not gossip.is_forgotten(context, node_id)}
+    if new:
         view.replaces |= new
         context.newcomer.told.clear()
         context.persist(fsync=True)
@@ -164,7 +166,8 @@ def reset(context: ReplacementContext) -> None:
 
     CLUSTER RESET: an operator wants this node out, although it now looks like one that lost its disk.
     """
-    context.view.replaces, context.view.was_reset = frozenset(), context.settings.replaces_lost_nodes
+    context.view.replaces = frozenset()
+    context.view.was_reset = context.settings.replaces_lost_nodes
     context.newcomer = Newcomer()
 
 
@@ -213,7 +216,8 @@ def _spread_forget(context: ReplacementContext) -> None:
 
     A node ignores our gossip until it knows us, so each is told again once it has shown that.
     """
-    view, told = context.view, context.newcomer.told
+    view = context.view
+    told = context.newcomer.told
     for node_id in sorted(view.replaces):
         if not gossip.is_forgotten(context, node_id):
             context.changed(announce=True)

@@ -50,7 +50,8 @@ def _is_our_vacancy(context: Context, node: Node) -> bool:
 
     A witness is in no shard, so the working primary with the smallest id stands in.
     """
-    view, me = context.view, context.myself
+    view = context.view
+    me = context.myself
     if not _is_replaceable(node) or not me.owns_slots or view.refuses_psync:
         return False
     owner = Shard.of(view, node).owner
@@ -69,7 +70,8 @@ def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacan
     link = context.view.links.get(vacancy.link)
     if link is None:
         vacancy.link = links.dial(context, lost.id, address.ip, address.bus_port).id
-        vacancy.address, vacancy.heard_ms = address, context.now_ms
+        vacancy.address = address
+        vacancy.heard_ms = context.now_ms
     elif context.now_ms - vacancy.heard_ms > links.handshake_timeout_ms(context):
         if link.connected and not link.has_input:
             _log_refusal(context, lost, vacancy, NO_ANSWER)
@@ -82,11 +84,14 @@ def _invite(context: Context, lost: Node, address: FormerAddress, vacancy: Vacan
 
 def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
     """Build the invitation. It also names earlier nodes that were lost at the same address."""
-    view, settings, occupant = context.view, context.settings, vacancy.occupant or lost.taken_by
+    view = context.view
+    settings = context.settings
+    occupant = vacancy.occupant or lost.taken_by
     if occupant in view.nodes:
         membership = Membership.JOINED if occupant == lost.taken_by else Membership.MOVED
     elif occupant == vacancy.removed or gossip.is_forgotten(context, occupant):
-        membership, vacancy.removed = Membership.REMOVED, occupant
+        membership = Membership.REMOVED
+        vacancy.removed = occupant
     else:
         membership = Membership.STRANGER
     earlier = (
@@ -119,7 +124,8 @@ def receive_answer(context: ReplacementContext, message: Module, sender_id: str,
     """Record which node has answered an invitation, and log its refusal, if any."""
     for node_id, vacancy in context.vacancies.items():
         if vacancy.link == link.id and (lost := context.view.nodes.get(node_id)) is not None:
-            vacancy.heard_ms, vacancy.occupant = context.now_ms, sender_id
+            vacancy.heard_ms = context.now_ms
+            vacancy.occupant = sender_id
             if sender_id not in context.view.nodes:
                 lost.taken_by = sender_id
             reason = message.payload[:MAX_REASON_BYTES].decode("ascii", "replace")

@@ -13,7 +13,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(slots=True)
 class FailoverIntent:
-    """A SENTINEL FAILOVER that any node has received. It serves to deduplicate the client's other requests."""
+    """A SENTINEL FAILOVER that any node has received. It deduplicates the client's other requests."""
 
     primary: str
     until_ms: int

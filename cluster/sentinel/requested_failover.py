@@ -88,10 +88,12 @@ def receive_question(context: SentinelContext, sender: Node, primary: Node) -> N
 
 def advance(context: SentinelContext) -> None:
     """Expire the intent, and continue or answer our pending request. Runs after every event."""
-    state, owner = context.sentinel, context.view.slot_owner[0]
+    state = context.sentinel
+    owner = context.view.slot_owner[0]
     if (intent := state.intent) is not None:
         if not intent.is_fulfilled and owner is not None and owner.id != intent.primary:
-            intent.is_fulfilled, intent.until_ms = True, context.now_ms + SAME_REQUEST_MS
+            intent.is_fulfilled = True
+            intent.until_ms = context.now_ms + SAME_REQUEST_MS
         if context.now_ms >= intent.until_ms:
             state.intent = None
     if (request := state.request) is None:

@@ -95,11 +95,12 @@ def resolve_collision(context: SlotContext, sender: Node, config_epoch: int) -> 
     if not (me.is_primary and sender.is_primary) or config_epoch != me.config_epoch:
         return
     promotion = context.promotion
-    has_replaced = promotion is not None and (promotion.predecessor, promotion.epoch) == (
-        sender,
-        config_epoch,
+    has_replaced = (
+        promotion is not None and promotion.predecessor is sender and promotion.epoch == config_epoch
     )
-    if (sender.id <= me.id and not has_replaced) or cluster_state.may_be_replaced(context, context.now_ms):
+    if sender.id <= me.id and not has_replaced:
+        return  # the other node changes its epoch
+    if cluster_state.may_be_replaced(context, context.now_ms):
         return
     if not outdated_handoffs.may_resolve_collision(context):
         return

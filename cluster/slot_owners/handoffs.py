@@ -42,7 +42,9 @@ def paused_slots(view: ClusterView) -> int:
     if not view.myself.is_primary:
         return 0
     owned = view.myself.slot_bits
-    return recorded_slots(view, *YIELDING) & owned | recorded_slots(view, Stage.ACCEPTED) & ~owned
+    leaving = recorded_slots(view, *YIELDING) & owned
+    arriving = recorded_slots(view, Stage.ACCEPTED) & ~owned
+    return leaving | arriving
 
 
 def refuse_if_recorded(context: Context, slots: int) -> None:
@@ -152,7 +154,7 @@ def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
 
 
 def unannounced(view: ClusterView, slots: int) -> int:
-    """Those of the slots that are another shard's, and that our replication stream has not brought here."""
+    """Return the slots that another shard owns, and that our replication stream has not brought here."""
     expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
     return slots & view.assigned_bits & ~expected
 
@@ -244,7 +246,8 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
     returned = outdated_handoffs.claimed_by_source(context, handoff)
     if source is None or not returned or not outdated_handoffs.is_closed(context, handoff):
         return False
-    if returned & ~own_shard(context.view).slots & ~context.view.importing_bits == handoff.slots:
+    discardable = returned & ~own_shard(context.view).slots & ~context.view.importing_bits
+    if discardable == handoff.slots:
         _save_record(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)
@@ -295,7 +298,8 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     after a failover. A header from before the claim has an epoch that is too small.
     """
     view = context.view
-    ours, theirs = own_shard(view), peer_shard(view, handoff)
+    ours = own_shard(view)
+    theirs = peer_shard(view, handoff)
     source, target = (ours, theirs) if handoff.is_export else (theirs, ours)
     moved = handoff.slots & target.slots
     nodes = [*awaited_replicas(context, source), *awaited_replicas(context, target)]

@@ -29,25 +29,29 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
         view.spec and message.header.replica_of and message.extensions.shard_id in (sender.shard_id, None)
     )
     if not (sender.owns_slots and (sender.replicas or may_resume) and _is_impossible(view, sender, message)):
-        sender.doubted_epoch, sender.has_old_files = 0, False
+        sender.doubted_epoch = 0
+        sender.has_old_files = False
         return False
     if sender.doubted_epoch != sender.config_epoch:
-        sender.doubted_epoch, sender.has_old_files = sender.config_epoch, False
-        sender.claimed_on, sender.claimed_ms = 0, context.now_ms
+        sender.doubted_epoch = sender.config_epoch
+        sender.has_old_files = False
+        sender.claimed_on = 0
+        sender.claimed_ms = context.now_ms
     if not (sender.has_old_files or ownership.may_be_stale(context, sender, link)):
         sender.has_old_files = True
         context.log(Level.WARNING, f"Node {name_of(sender)} does not know its slots. Its files may be old.")
-    is_last = sender.has_old_files and all(
+    has_last_copy = sender.has_old_files and all(
         node.is_failing and view.is_displaced(node) for node in sender.replicas
     )
-    if is_last and may_resume and message.extensions.shard_id:
+    if has_last_copy and may_resume and message.extensions.shard_id:
         context.send(link, Update(context.header(), sender.config_epoch, sender.id, sender.bitmap))
     return True
 
 
 def _is_impossible(view: ClusterView, sender: Node, message: Ping) -> bool:
     """Whether no failover or migration explains the role and the slots that the sender reports."""
-    header, owned = message.header, sender.slot_bits & ~view.unclaimed_bits
+    header = message.header
+    owned = sender.slot_bits & ~view.unclaimed_bits
     if header.replica_of is None:
         is_older = view.spec is not None and header.config_epoch < sender.config_epoch
         return is_older and bool(owned & ~bitmap_to_bits(header.slots))
@@ -81,8 +85,8 @@ def receive_own_update(context: Context, update: Update) -> None:
     Only old files make another node know a greater config epoch of ours than we do.
     """
     me = context.myself
-    is_news = me.config_epoch < update.config_epoch >= me.shard_primary.config_epoch
-    if is_news and me.is_replica and context.view.spec is not None and context.has_shard_data:
+    is_newer = update.config_epoch > me.config_epoch and update.config_epoch >= me.shard_primary.config_epoch
+    if is_newer and me.is_replica and context.view.spec is not None and context.has_shard_data:
         context.log(
             Level.WARNING, "This node's files are old, but no other has its slots. It takes them again."
         )

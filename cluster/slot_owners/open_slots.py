@@ -76,7 +76,8 @@ def receive_from_primary(context: Context, request: SetSlot) -> None:
         case SetSlotStable(slot):
             view.close_slot(slot)
         case SetSlotNode(slot, node_id):
-            named, mine = view.nodes.get(node_id), context.myself.shard_primary
+            named = view.nodes.get(node_id)
+            mine = context.myself.shard_primary
             if named is mine or view.slot_owner[slot] is not mine:
                 view.mark_migrating(slot, None)
             if named is not mine or view.slot_owner[slot] is mine:
@@ -116,7 +117,8 @@ def update_marks(context: Context, claimant: Node, won: int) -> None:
     third shard, an operator reassigned the slot and the migration is over. A slot with keys here stays
     marked.
     """
-    view, shard = context.view, context.myself.shard_primary
+    view = context.view
+    shard = context.myself.shard_primary
     for slot in slots_of(won & view.migrating_bits):
         if not claimant.is_in_shard_of(context.myself):
             view.mark_migrating(slot, None)

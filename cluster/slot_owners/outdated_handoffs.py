@@ -16,8 +16,6 @@ marked FAIL. A cluster with a layout closes that gap: its record has the latest 
 
 from __future__ import annotations
 
-from math import inf
-
 from shoal.cluster.bus.messages import Header, MessageFlag
 from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners.context import SlotContext
@@ -80,11 +78,15 @@ def is_latest(context: SlotContext, handoff: Handoff) -> bool:
 
 def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_source: str) -> bool:
     """Whether the record has a greater move of one of the handoff's slots."""
-    return any(
-        move[:2] > (handoff.epoch, config_epoch if move.source_shard == handoff.peer_shard else inf)
-        for move in record.moves
-        if move.slots & handoff.slots and not (ignored_source and move.source_shard == ignored_source)
-    )
+    for move in record.moves:
+        is_ignored = bool(ignored_source) and move.source_shard == ignored_source
+        if is_ignored or not move.slots & handoff.slots:
+            continue
+        is_same_migration = move.epoch == handoff.epoch and move.source_shard == handoff.peer_shard
+        is_claimed_by_successor = is_same_migration and move.target_epoch > config_epoch
+        if move.epoch > handoff.epoch or is_claimed_by_successor:
+            return True
+    return False
 
 
 def may_resolve_collision(context: SlotContext) -> bool:
@@ -98,7 +100,8 @@ def may_resolve_collision(context: SlotContext) -> bool:
 
 def unheard(context: SlotContext, handoff: Handoff) -> list[Node]:
     """The nodes whose header the target still needs."""
-    view, headers = context.view, context.last_headers
+    view = context.view
+    headers = context.last_headers
     if view.current_epoch <= handoff.epoch:
         return []
     source = source_of(view, handoff)

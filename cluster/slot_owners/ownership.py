@@ -49,7 +49,8 @@ def inherit_slots(context: SlotContext, sender: Node) -> None:
     Why it ends: the old primary receives the claim and becomes a replica. Any slot it gets later comes with a
     greater epoch than that of our promotion.
     """
-    me, promotion = context.myself, context.promotion
+    me = context.myself
+    promotion = context.promotion
     if promotion is None or not me.is_primary or sender in promotion.outsiders:
         return
     if sender is promotion.predecessor and sender.is_replica:
@@ -75,7 +76,8 @@ def _record_dropped_claims(
     Why it ends: any other such packet makes us ask the owner.
     """
     if claimed & ~owner.slot_bits:
-        owner.claimed_on, owner.claimed_ms = link.id, context.now_ms
+        owner.claimed_on = link.id
+        owner.claimed_ms = context.now_ms
     has_dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
     if has_dropped and config_epoch >= owner.config_epoch and not may_be_stale(context, owner, link):
         _mark_unclaimed(context, owner, claimed)
@@ -88,7 +90,8 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
     peer has one link to us at a time, so its newer link continues the older one. That the claim's link has
     closed proves nothing: TCP still delivers what a dead process has sent on the other one.
     """
-    if not owner.claimed_ms or link.id == owner.claimed_on or link.id < owner.claimed_on < 0:
+    is_newer_inbound_link = link.id < owner.claimed_on < 0  # their IDs count down
+    if not owner.claimed_ms or link.id == owner.claimed_on or is_newer_inbound_link:
         return False
     if link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings:
         return False
@@ -165,8 +168,14 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     open_slots.update_marks(context, claimant, won)
     context.changed()
     context.persist(fsync=needs_fsync)
-    if not lost:
-        return
+    if lost:
+        _on_slots_lost(context, claimant, lost)
+
+
+def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
+    """Keep the keys of the slots that our primary has lost, or follow their owner (see `reassign_slots`)."""
+    me = context.myself
+    shard_primary = me.shard_primary
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
     owner = claimant if claimant.is_in_shard_of(me) else own_shard(context.view).owner
@@ -264,7 +273,8 @@ def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, 
     context.persist(fsync=True)
     claimed = bitmap_to_bits(slots)
     if claimed & ~node.slot_bits:
-        node.claimed_on, node.claimed_ms = 0, context.now_ms
+        node.claimed_on = 0
+        node.claimed_ms = context.now_ms
     _mark_unclaimed(context, node, claimed)
     _resolve_claim(context, node, config_epoch, claimed)
 
@@ -310,7 +320,8 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
         if primary is not None:
             _accept_indirect_claim(context, primary, header.config_epoch, header.slots)
         context.view.unassign(sender.slot_bits)
-        sender.is_primary, sender.is_replica = False, True
+        sender.is_primary = False
+        sender.is_replica = True
         sender.migrate_to = False
         context.changed()
         context.persist()
@@ -337,7 +348,8 @@ def _record_promotion(
     The rule: a successor claims slots of its shard. If the shard has none yet, a successor has a newer epoch
     or some slot, and announces no other shard id.
     """
-    predecessor, claimed = node.primary, bitmap_to_bits(slots)
+    predecessor = node.primary
+    claimed = bitmap_to_bits(slots)
     context.view.make_primary(node)
     failure_detection.clear_after_promotion(context, node)
     shard_slots = 0
@@ -404,18 +416,23 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     Within a shard, the dataset and its open slots stay valid. After a move to another shard, we have no
     usable data until the first full sync.
     """
-    me, view = context.myself, context.view
+    me = context.myself
+    view = context.view
     if me.is_primary:
         view.unassign(me.slot_bits)
-        me.migrate_to, me.is_outdated = False, True
+        me.migrate_to = False
+        me.is_outdated = True
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
         handoffs.drop_all(context)
-        context.has_shard_data, view.awaits_copy, view.former_shards = False, True, frozenset()
+        context.has_shard_data = False
+        view.awaits_copy = True
+        view.former_shards = frozenset()
         context.offset = 0
         context.persist(fsync=True)  # before we follow: see unsaved.py
     elif view.refuses_psync:
-        context.has_shard_data, view.awaits_copy = False, True  # we restarted empty
+        context.has_shard_data = False  # we restarted empty
+        view.awaits_copy = True
     view.make_replica(me, primary)
     links.end_silence(context)
     context.election = Election()
@@ -441,11 +458,13 @@ def become_primary(context: Context) -> None:
 
 def leave_shard(context: SlotContext) -> None:
     """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
-    me, view = context.myself, context.view
+    me = context.myself
+    view = context.view
     handoffs.drop_all(context)
     if any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # it lacks its old shard's data
-    context.data_shard, view.former_shards = "", frozenset()
+    context.data_shard = ""
+    view.former_shards = frozenset()
     if me.is_replica:
         become_primary(context)
         context.emit(ResetDataset())
@@ -469,7 +488,8 @@ def reconcile_with_dataset(context: Context, slots: Iterable[int]) -> None:
 
     Source: what redis-server does after loading ("I have keys for slot").
     """
-    view, changed = context.view, False
+    view = context.view
+    changed = False
     if context.myself.is_replica:
         return
     hidden = handoffs.hidden_slots(view)

@@ -53,4 +53,5 @@ def _ping_target(context: Context, release: Release) -> None:
     link = release.target.link
     if link is not None and link.connected:
         gossip.send_ping(context, release.target)
-        release.link, release.ping = link, link.pings
+        release.link = link
+        release.ping = link.pings

@@ -97,8 +97,10 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
     When the target finishes the import, it takes an epoch above all others. Its claim must beat the source's,
     and no election has raised its epoch.
     """
-    slot, node_id = request.slot, request.node
-    view, me = context.view, context.myself
+    slot = request.slot
+    node_id = request.node
+    view = context.view
+    me = context.myself
     node = _primary(context, node_id, f"Unknown node {node_id}")
     if view.slot_owner[slot] is me and node is not me:
         _give_away(context, slot, node, may_wait=request.may_wait)

@@ -127,7 +127,8 @@ class Context:
     """The cluster state of one node, with the methods that rules use to emit effects."""
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
-        self.view, self.myself = view, view.myself
+        self.view = view
+        self.myself = view.myself
         self.settings = settings
         self.rng = rng
         self.dataset = dataset
@@ -136,6 +137,7 @@ class Context:
         self._has_unrecorded_changes = False
 
         self.offset = 0
+        """Our replication offset, or 0 without the data of our shard."""
         self.has_shard_data = True
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
         self.data_shard = ""
@@ -145,6 +147,7 @@ class Context:
         self.primary_link_up = False
         self.primary_link_lost_ms = 0
         self.primary_last_seen_ms: int | None = None
+        """When the primary link last carried data. None if this node has not synced as a replica."""
         self.has_current_files = True
         """Whether a restart would bring back the dataset."""
         self.refreshed_offset = 0, 0
@@ -163,8 +166,10 @@ class Context:
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
         self.forgotten_sent_to: dict[str, set[str]] = {}
+        """For each forgotten node, the IDs of the peers that we have told to forget it."""
 
         self.minority_seen_ms = 0
+        """When this node last failed to reach a majority of the voters, or 0."""
         self.not_writable_until_ms = 0
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
@@ -176,6 +181,7 @@ class Context:
         """Whether a connection has shown our address since startup."""
         self.announcement = Announcement()
         self.last_link = 0
+        """The ID of the newest outbound link."""
         self.must_redial = False
         """Whether the link to a node that is not failing has closed, and waits for a tick to replace it."""
         self.begin(0)
@@ -198,7 +204,8 @@ class Context:
     @property
     def is_in_sync(self) -> bool:
         """Whether our primary link carries data. A silent one stays up until `repl-timeout`."""
-        settings, seen_ms = self.settings, self.primary_last_seen_ms or self.now_ms
+        settings = self.settings
+        seen_ms = self.primary_last_seen_ms or self.now_ms
         quiet_ms = settings.repl_ping_replica_period_s * 1000 + settings.node_timeout_ms
         return self.primary_link_up and self.now_ms - seen_ms <= quiet_ms
 
@@ -226,7 +233,8 @@ class Context:
 
     def finish(self) -> list[Effect]:
         """Return the effects of this step, with the save inserted at its position."""
-        effects, self.effects = self.effects, []
+        effects = self.effects
+        self.effects = []
         if self._barrier_at is not None:
             effects.insert(self._barrier_at, PersistConfig(fsync=True))
         elif self._save_needed:
@@ -252,7 +260,8 @@ class Context:
         """Record how the view has changed. Not done in every step, because a reshard has thousands."""
         if self._has_unrecorded_changes:
             self._has_unrecorded_changes = self.topology_changed  # this step may not be complete
-            before, self._outlines = self._outlines, _outline(self.view)
+            before = self._outlines
+            self._outlines = _outline(self.view)
             for note in differences(before, self._outlines):
                 self.history.add(note, self.now_ms)
 
@@ -291,7 +300,8 @@ class Context:
 
     def header(self, message_flags: MessageFlag = MessageFlag.NONE) -> Header:
         """Build a header from the current view. A replica reports its primary's slots and config epoch."""
-        me, settings = self.view.myself, self.settings
+        me = self.view.myself
+        settings = self.settings
         primary = me.shard_primary
         is_paused = self.manual.offset_is_final and me.is_primary
         is_recent = self.is_in_sync and self.health is not Health.UNSAVED  # see data_age.py

@@ -113,7 +113,8 @@ class History:
         if entry is not None and now_ms - entry.last_ms < REPEAT_MS:
             del self._entries[entry.id]
             entry.note = note._replace(slots=note.slots | entry.note.slots)
-            entry.cursor, entry.last_ms = self._cursor, now_ms
+            entry.cursor = self._cursor
+            entry.last_ms = now_ms
         else:
             entry = Entry(note, self._cursor, self._cursor, now_ms, now_ms)
         self._entries[entry.id] = entry

@@ -1,9 +1,11 @@
-"""The part of a view that nodes.conf keeps. restoring.py turns it into a view again."""
+"""The part of a view that nodes.conf keeps, and the conversions between the two."""
 
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import FAILING, NodeFlag
+from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.state.client_addresses import (
+    NO_CLIENT_ADDRESS,
     SavedClientAddresses,
     format_client_addresses,
     parse_client_addresses,
@@ -82,7 +84,8 @@ def saved_config(view: ClusterView) -> SavedConfig:
         **view.variables(),
     )
     if view.recent_offset is None or not view.myself.is_replica:
-        saved.recent_offset, saved.recent_is_snapshot = None, False
+        saved.recent_offset = None
+        saved.recent_is_snapshot = False
     return saved
 
 
@@ -108,3 +111,68 @@ def _saved_node(view: ClusterView, node: Node) -> SavedNode:
         connected=node.connected,
         slots=node.slot_ranges(),
     )
+
+
+def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
+    """Build a view from the content of nodes.conf. Raises ValueError if that is inconsistent."""
+    loaded = {entry.id: _restore_node(entry, now_ms) for entry in saved.nodes}
+    mine = [node for node in loaded.values() if node.is_myself]
+    if len(mine) != 1:
+        raise ValueError(f"{len(mine)} nodes are marked as myself")
+    view = ClusterView(mine[0], loaded, last_vote_epoch=saved.last_vote_epoch, **saved.variables())
+    view.ballot = max(saved.ballot, saved.voters.ballot)
+    former_addresses = dict(saved.former_addresses)
+    client_addresses = dict(saved.client_addresses)
+    for node in loaded.values():
+        node.client_address = client_addresses.get(node.id, NO_CLIENT_ADDRESS)
+        node.former_address = former_addresses.get(node.id) if node.noaddr else None
+        node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated
+    for entry in saved.nodes:
+        if entry.primary is not None:
+            primary = loaded.get(entry.primary)
+            if primary is None or entry.primary == entry.id:
+                raise ValueError(f"node {entry.id} follows {entry.primary}, which is not among the nodes")
+            view.make_replica(loaded[entry.id], primary)
+        view.assign(ranges_to_bits(entry.slots), loaded[entry.id])
+    for mark, pairs in ((view.mark_migrating, saved.migrating), (view.mark_importing, saved.importing)):
+        for slot, node_id in pairs:
+            if node_id not in loaded:
+                raise ValueError(f"slot {slot} is open towards {node_id}, which is not among the nodes")
+            mark(slot, loaded[node_id])
+    view.changed_marks.clear()
+    view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
+    # In a file written by hand or by an old server, the current epoch may be below a config epoch.
+    view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
+    view.count_voters()
+    return view
+
+
+def _restore_node(entry: SavedNode, now_ms: int) -> Node:
+    flags = entry.flags
+    node = Node(
+        id=entry.id,
+        created_ms=now_ms,
+        ip=entry.ip,
+        tcp_port=entry.tcp_port,
+        tls_port=entry.tls_port,
+        bus_port=entry.bus_port,
+        hostname=entry.hostname,
+        human_name=entry.human_name,
+        shard_id=entry.shard_id,
+        is_myself=bool(flags & NodeFlag.MYSELF),
+        is_primary=bool(flags & NodeFlag.PRIMARY),
+        is_replica=bool(flags & NodeFlag.REPLICA),
+        pfail=bool(flags & NodeFlag.PFAIL),
+        fail=bool(flags & NodeFlag.FAIL),
+        noaddr=bool(flags & NodeFlag.NOADDR),
+        migrate_to=bool(flags & NodeFlag.MIGRATE_TO),
+        nofailover=bool(flags & NodeFlag.NOFAILOVER),
+        config_epoch=entry.config_epoch,
+        pong_received_ms=now_ms if entry.pong_received_ms else 0,  # the wall clock may have changed
+    )
+    node.knows_us = True
+    if node.is_myself:
+        node.pfail = node.fail = False
+    if node.fail:
+        node.failed_at_ms = now_ms
+    return node

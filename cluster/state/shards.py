@@ -65,7 +65,8 @@ class Shard:
 
 def successor_of(view: ClusterView, node: Node) -> Node | None:
     """The node that has replaced `node`, or a replica's primary: it leads that shard with a greater epoch."""
-    leader, epoch = Shard.of(view, node).acting_primary, node.shard_primary.config_epoch
+    leader = Shard.of(view, node).acting_primary
+    epoch = node.shard_primary.config_epoch
     return leader if leader is not None and leader.is_primary and leader.config_epoch > epoch else None
 
 

@@ -308,6 +308,7 @@ class ClusterView(Variables):
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
     assigned_bits: int = 0
     unclaimed_bits: int = 0
+    """The assigned slots that their owner has stopped claiming. Any claim wins them."""
     migrating: dict[int, Node] = field(default_factory=dict)
     importing: dict[int, Node] = field(default_factory=dict)
     migrating_bits: int = 0
@@ -322,6 +323,7 @@ class ClusterView(Variables):
     size: int = 0
     """The number of primaries with slots."""
     awaiting_failover: bool = False
+    """Set while this primary is *silent*: it answers no ping, so that a replica with data takes over."""
     refuses_psync: bool = False
     """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
     unix_offset_ms: int = 0
@@ -490,14 +492,17 @@ class ClusterView(Variables):
         """
         node.migrate_to = node.migrate_to or (node.primary is not None and not node.is_myself)
         self._detach(node)
-        node.is_replica, node.is_primary = False, True
+        node.is_replica = False
+        node.is_primary = True
         self.count_voters()
 
     def make_replica(self, node: Node, primary: Node) -> None:
         """Make `node` a replica of `primary`. The caller must have unassigned its slots."""
         self._detach(node)
         self.size -= node.owns_slots
-        node.is_primary, node.is_replica, node.primary = False, True, primary
+        node.is_primary = False
+        node.is_replica = True
+        node.primary = primary
         primary.replicas.append(node)
         primary.migrate_to = True
 

@@ -73,7 +73,8 @@ def introduce_candidate(context: Context) -> None:
 
 def has_older_list(context: Context, candidate: Node) -> bool:
     """Whether a candidate counts its votes by an outdated list. Redis and Valkey count the primaries."""
-    ours, status = context.view.voters, candidate.voter_status
+    ours = context.view.voters
+    status = candidate.voter_status
     if status is None or status.voters == FIRST_LIST:
         return not ours.is_primaries
     return status.voters.version < ours.version

@@ -43,7 +43,10 @@ class IdleMode:
     def __init__(
         self, server: Server, system: System, has_work: Callable[[], bool], on_end: Callable[[], None]
     ) -> None:
-        self._server, self._system, self._has_work, self._on_end = server, system, has_work, on_end
+        self._server = server
+        self._system = system
+        self._has_work = has_work
+        self._on_end = on_end
         self._passive = [entry for name in PASSIVE_COMMANDS if (entry := server.table.look_up(name.split()))]
         self.is_quiescent = False
         self.is_idle = False
@@ -97,7 +100,8 @@ class IdleMode:
     def _turns_in(self, second: int) -> int:
         turns = self._server.statistics.turns
         if second != self._second:
-            self._second, self._earlier_turns = second, turns
+            self._second = second
+            self._earlier_turns = turns
         return turns - self._earlier_turns
 
     async def wait_for_activity(self, since_ms: int) -> None:

@@ -9,8 +9,7 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.state.restoring import restore_view
-from shoal.cluster.state.saved import SavedConfig
+from shoal.cluster.state.saved import SavedConfig, restore_view
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas

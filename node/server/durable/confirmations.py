@@ -29,7 +29,9 @@ class Confirmations(Tally):
 
     def __init__(self, context: ServerContext, view: ClusterView, replication: Replication) -> None:
         super().__init__(context, replication.stream, MAX_WAITING_TIMES)
-        self._context, self._view, self._replication = context, view, replication
+        self._context = context
+        self._view = view
+        self._replication = replication
         self._members_changed_at = 0
         """The sequence number of the first marker with the current term and members."""
         self._stream.needs_marker = True  # the data that we start with may be unconfirmed
@@ -60,7 +62,8 @@ class Confirmations(Tally):
     @property
     def has_enough_replicas(self) -> bool:
         """Whether the working replicas could confirm a write. A new one cannot stand in for a member."""
-        nodes, marker = {self._view.myself.id, *self.working_replicas}, self._marker
+        nodes = {self._view.myself.id, *self.working_replicas}
+        marker = self._marker
         return len(nodes) >= self._copies and (marker is None or self._is_quorum(marker, nodes))
 
     # --- sending -----------------------------------------------------------------------------------
@@ -75,7 +78,9 @@ class Confirmations(Tally):
 
     def send_marker(self, state: TermState) -> None:
         """Send a marker if one is needed and allowed."""
-        stream, marker, term = self._stream, self._marker, state.leading
+        stream = self._stream
+        marker = self._marker
+        term = state.leading
         if stream.needs_marker:
             self._start_waiting(stream.needed_sequence)
         if term is None or not self._may_send:
@@ -98,7 +103,8 @@ class Confirmations(Tally):
 
         Keep the members of the last term. They may change once this marker has reached their quorum.
         """
-        stream, last = self._stream, self._stream.marker
+        stream = self._stream
+        last = self._stream.marker
         if stream.history.backlog is None:
             stream.restart_history()
             stream.keep_backlog()
@@ -111,7 +117,8 @@ class Confirmations(Tally):
         self._excuse_removed_members(state)
 
     def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
-        last, marker = self._marker, self._next_marker(term, shard, members)
+        last = self._marker
+        marker = self._next_marker(term, shard, members)
         if last is None or last.term != term or last.members != members:
             self._members_changed_at = marker.sequence
         self._replication.markers.send(marker)
@@ -124,11 +131,13 @@ class Confirmations(Tally):
         Tools send FUNCTION RESTORE to a new primary before it has a replica, and SETSLOT to all primaries.
         The leftovers of a migration do not count: deleting them needs a confirmed marker.
         """
-        view, marker = self._view, self._marker
+        view = self._view
+        marker = self._marker
         if view.myself.slot_count or view.importing:
             return False
         stages = {handoff.stage for handoff in view.handoffs.values()}
-        if stages - {Stage.TRIMMING, Stage.DISCARDING} or (not stages and len(self._context.keyspace)):
+        is_migrating = bool(stages - {Stage.TRIMMING, Stage.DISCARDING})
+        if is_migrating or (not stages and len(self._context.keyspace)):
             return False
         if marker is None or state.nodes | marker.ids != {view.myself.id}:
             return False
@@ -163,12 +172,15 @@ class Confirmations(Tally):
         The record fences every node that lacks it. So other replicas count only in place of members that
         have failed or stalled.
         """
-        marker, nodes, at = self._marker, self._view.nodes, self._members_changed_at
+        marker = self._marker
+        nodes = self._view.nodes
+        at = self._members_changed_at
         if marker is None or self._view.spec is None or marker.term != state.leading:
             return None
         if state.copied is not None and state.copied.position == (marker.term, at):
             return None
-        holders, in_shard = self._holders(marker, at), nodes_in_shard(self._view, state)
+        holders = self._holders(marker, at)
+        in_shard = nodes_in_shard(self._view, state)
         alive = {node for node in in_shard if node in nodes and not nodes[node].is_failing}
         alive -= self._stalled - holders
         for members in marker.members:
@@ -197,15 +209,14 @@ class Confirmations(Tally):
             return
         self._excuse_removed_members(state)
         holders = self._holders(marker, self._members_changed_at)
-        is_recorded = state.recorded is not None and state.recorded.position == (
-            marker.term,
-            self._members_changed_at,
-        )
+        position = marker.term, self._members_changed_at
+        is_recorded = state.recorded is not None and state.recorded.position == position
         if not (is_recorded or self._is_quorum(marker, holders)):
             return
         current = marker.members[-1]
         if len(marker.members) > 1:
-            old, in_shard = marker.members[0], nodes_in_shard(self._view, state)
+            old = marker.members[0]
+            in_shard = nodes_in_shard(self._view, state)
             holders &= in_shard
             drops_needed_copy = (
                 len(current.ids & holders) < current.copies and old.ids & holders - current.ids
@@ -234,5 +245,5 @@ class Confirmations(Tally):
             if spec is not None and len(in_sync) >= spec.layout.replicas and keepers.is_in_force(self._view):
                 ids -= self._stalled  # a takeover quorum would otherwise need one of them
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
-        spare = max(len(ids) - (2 * self._copies - 1), 0)
-        return Members(frozenset(ids.difference(failed[:spare])), self._copies)
+        surplus = max(len(ids) - (2 * self._copies - 1), 0)
+        return Members(frozenset(ids.difference(failed[:surplus])), self._copies)

@@ -44,13 +44,18 @@ class DurableMode:
         blocked: BlockedClients,
         aof: AofState,
     ) -> None:
-        self._context, self._cluster, self._blocked, self._aof = context, cluster, blocked, aof
-        self._replication, self._stream = replication, replication.stream
+        self._context = context
+        self._cluster = cluster
+        self._blocked = blocked
+        self._aof = aof
+        self._replication = replication
+        self._stream = replication.stream
         self.held = HeldReplies(context)
         self.confirmations: Confirmations | None = None
         """None on a replica."""
         self.disconnected_clients = 0
-        self._had_replicas, self._had_replicas_ms = False, 0
+        self._had_replicas = False
+        self._had_replicas_ms = 0
         self._reviewed_ms = self._cleaned_up_ms = 0
         self._last_confirmed = 0
         """The confirmed sequence number at the last review. It was new at `_last_confirmed_ms`."""
@@ -138,18 +143,20 @@ class DurableMode:
             self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
 
     def _advance(self) -> bool:
-        """Send a due marker, and review the members and the gates. Return whether there may be new effects."""
+        """Send a due marker, and review members and gates. Return whether there may be new effects."""
         context = self._context
         if self._cluster.machine.terms is None:
             return False
         self._follow_role()
-        confirmations, state = self.confirmations, self.state
+        confirmations = self.confirmations
+        state = self.state
         if confirmations is None:
             self._replication.markers.is_promise_saved = not self._cluster.save_error
             if self._replication.primary_link is not None:
                 self._replication.primary_link.keep_promise()
             return bool(context.effects)
-        last, gates = self._stream.marker, context.gates
+        last = self._stream.marker
+        gates = context.gates
         self.mark_writes()
         is_unused = confirmations.confirm_if_unused(state)
         is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
@@ -171,8 +178,11 @@ class DurableMode:
 
     def _update_gates(self, confirmations: Confirmations, *, is_unused: bool) -> None:
         """Decide whether commands run, wait or are refused, and drop held replies that can never be sent."""
-        context, gates, state = self._context, self._context.gates, self.state
-        now_ms, timeout_ms = context.keyspace.steady_ms, context.config.repl_timeout * 1000
+        context = self._context
+        gates = self._context.gates
+        state = self.state
+        now_ms = context.keyspace.steady_ms
+        timeout_ms = context.config.repl_timeout * 1000
         has_replicas = is_unused or confirmations.has_enough_replicas
         if has_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
@@ -188,14 +198,12 @@ class DurableMode:
         elif confirmations.waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
         gates.confirmations_stalled = self._is_stalled(confirmations) and has_replicas and not problem
-        cannot_confirm = (
-            problem == UNCONFIRMED if problem else gates.confirmations_stalled or not has_replicas
-        )
-        if (problem, lacks_replicas, cannot_confirm) != (
-            gates.durability_problem,
-            gates.lacks_durable_replicas,
-            gates.cannot_confirm,
-        ):
+        if problem:
+            cannot_confirm = problem == UNCONFIRMED
+        else:
+            cannot_confirm = gates.confirmations_stalled or not has_replicas
+        previous = gates.durability_problem, gates.lacks_durable_replicas, gates.cannot_confirm
+        if (problem, lacks_replicas, cannot_confirm) != previous:
             if problem != gates.durability_problem:
                 self._report(problem)
             self._set_gates(problem, lacks_replicas=lacks_replicas, cannot_confirm=cannot_confirm)
@@ -216,7 +224,8 @@ class DurableMode:
     def _set_gates(self, problem: str, *, lacks_replicas: bool, cannot_confirm: bool) -> None:
         gates = self._context.gates
         gates.durability_problem = problem
-        gates.lacks_durable_replicas, gates.cannot_confirm = lacks_replicas, cannot_confirm
+        gates.lacks_durable_replicas = lacks_replicas
+        gates.cannot_confirm = cannot_confirm
         self._cluster.outage.update()
 
     def _report(self, problem: str) -> None:
@@ -265,7 +274,8 @@ class DurableMode:
         self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 
     def info_lines(self) -> str:
-        marker, gates = self._stream.marker, self._context.gates
+        marker = self._stream.marker
+        gates = self._context.gates
         if gates.durability_problem in (MAY_BE_OUTDATED, NO_DIRECTIVE) or self.state.is_recovering:
             status = "recovering"
         elif gates.durability_problem or gates.confirmations_stalled:

@@ -28,7 +28,8 @@ def waits_for_outage(
     context: ServerContext, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
 ) -> bool:
     """Whether to postpone this command until the shard can serve or confirm it."""
-    gates, cluster = context.gates, context.cluster
+    gates = context.gates
+    cluster = context.cluster
     if cluster is None or session.is_replica_link or not uses_keys(entry):
         return False
     needs_replicas = may_write or context.config.cluster_durable_linearizable_reads

@@ -16,7 +16,9 @@ class ReplyQueue:
     """
 
     def __init__(self, context: ServerContext) -> None:
-        self._context, self._keyspace, self._outgoing = context, context.keyspace, context.outgoing
+        self._context = context
+        self._keyspace = context.keyspace
+        self._outgoing = context.outgoing
         self._queue: deque[tuple[int, Session, list[bytes]]] = deque()
         """The sequence number that each piece of output waits for, in ascending order."""
         self.clients = context.awaiting_confirmation
@@ -30,7 +32,9 @@ class ReplyQueue:
 
     def hold(self, sequence: int) -> None:
         """Take the new output that depends on data, or that must follow such output."""
-        outgoing, clients, passing = self._outgoing, self.clients, []
+        outgoing = self._outgoing
+        clients = self.clients
+        passing = []
         for session in outgoing:
             if session in clients or not (session.is_replica_link or session.skips_confirmation):
                 self._queue.append((sequence, session, session.out))
@@ -42,7 +46,9 @@ class ReplyQueue:
 
     def release(self, confirmed: int) -> None:
         """Return the output that waited for markers up to `confirmed`. Call `hold` first."""
-        queue, clients, now_ms = self._queue, self.clients, self._keyspace.steady_ms
+        queue = self._queue
+        clients = self.clients
+        now_ms = self._keyspace.steady_ms
         while queue and queue[0][0] <= confirmed:
             _, session, out = queue.popleft()
             if not session.out:

@@ -19,7 +19,9 @@ class Tally:
     """Numbers a primary's markers, and counts their acknowledgments."""
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, max_waiting_times: int) -> None:
-        self._keyspace, self._config, self._stream = context.keyspace, context.config, stream
+        self._keyspace = context.keyspace
+        self._config = context.config
+        self._stream = stream
         self._max_waiting_times = max_waiting_times
         self.sequence = stream.confirmed_sequence = 0 if stream.marker is None else stream.marker.sequence
         self._marker: Marker | None = None
@@ -47,7 +49,8 @@ class Tally:
 
         Times are kept to a tenth of a second, so that the queue stays short.
         """
-        now_ms, unconfirmed = self._keyspace.steady_ms, self._unconfirmed
+        now_ms = self._keyspace.steady_ms
+        unconfirmed = self._unconfirmed
         if unconfirmed:
             last, since_ms = unconfirmed[-1]
             is_full = len(unconfirmed) >= self._max_waiting_times
@@ -57,7 +60,9 @@ class Tally:
 
     def acknowledge(self, replica: Replica, sequence: int) -> None:
         """Record a replica's acknowledgment, and advance the confirmed sequence number."""
-        marker, node, unconfirmed = self._marker, replica.node_id, self._unconfirmed
+        marker = self._marker
+        node = replica.node_id
+        unconfirmed = self._unconfirmed
         if marker is None or replica.term != marker.term or sequence > self.sequence:
             return
         self._acknowledged[node] = max(sequence, self._acknowledged.get(node, 0))

@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.invariants import check
-from shoal.cluster.state.restoring import restore_view
-from shoal.cluster.state.saved import SavedConfig, SavedNode, saved_config
+from shoal.cluster.state.saved import SavedConfig, SavedNode, restore_view, saved_config
 from tests.cluster.real_cluster import RealNode
 from tests.cluster.strategies import addresses, epochs, node_ids, u16
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER, needs
