@@ -1,4 +1,4 @@
-"""The diagram in ARCHITECTURE.md has the imports between the cluster's protocols, and no others."""
+"""In the diagram of ARCHITECTURE.md, each arrow is an import, and each import follows the arrows."""
 
 from __future__ import annotations
 
@@ -7,6 +7,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 NO_PROTOCOLS = {"bus", "nodes_conf", "state"}
+
+
+def paths(arrows: set[tuple[str, str]]) -> set[tuple[str, str]]:
+    """Return the transitive closure."""
+    longer = {(start, end) for start, middle in arrows for source, end in arrows if source == middle}
+    return arrows if longer <= arrows else paths(arrows | longer)
 
 
 def test_the_arrows_are_the_imports() -> None:
@@ -19,9 +25,11 @@ def test_the_arrows_are_the_imports() -> None:
         if imported in protocols - {protocol}
     }
     page = (ROOT / "ARCHITECTURE.md").read_text()
-    arrows = {(protocol, "membership") for protocol in protocols - {"membership"}}  # the text has these
-    for source, both_ways, targets in re.findall(r"(\w+) (<?)--> (.*)", page):
-        for target in targets.split(" & "):
-            arrows |= {(source, target), (target, source)} if both_ways else {(source, target)}
+    arrows = {
+        (source, target)
+        for source, targets in re.findall(r"(\w+) --> (.*)", page)
+        for target in targets.split(" & ")
+    }
     assert set(re.findall(r'(\w+)\["', page)) == protocols
-    assert arrows == imports
+    assert arrows <= imports <= paths(arrows)
+    assert [source for source, target in paths(arrows) if source == target] == []
