@@ -72,7 +72,7 @@ def install(context: LayoutContext, plan: BootstrapPlan) -> None:
         _install_shard(context, shard_id, endpoints, ranges_to_bits([slots]), epoch=number + 1)
     view.record = Record(ballot=plan.ballot, keepers=VoterList(plan.ballot, 0, (view.voter_ids,)))
     context.awaits_majority = bool(context.myself.replicas)  # we may be so late that one has replaced us
-    context.log(Level.NOTICE, f"Founded cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
+    context.log(Level.NOTICE, f"Bootstrapped cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
     context.record_own(Kind.MEMBER, f"is a founder of cluster {plan.cluster_id}")
     context.announcement = Announcement()  # the plan has introduced its nodes to each other already
     context.changed(announce=True)
