@@ -103,6 +103,15 @@ def record_sync(context: Context) -> None:
     context.myself.is_outdated = False
 
 
+def may_lack_import(context: Context, claimant: Node) -> bool:
+    """Whether this replica may lack the keys of slots that `claimant` has just won for its shard.
+
+    With a layout, a migration does not wait for a stalled replica, which may not have noticed its stall yet.
+    """
+    is_behind = context.offset < claimant.replication_offset
+    return not context.is_in_sync or (context.view.spec is not None and is_behind)
+
+
 def record_missed_import(context: Context) -> None:
     """Mark this replica outdated, because its shard got slots while it was out of sync.
 

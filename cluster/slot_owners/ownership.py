@@ -157,7 +157,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     me = context.myself
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
-    if me.is_replica and not context.is_in_sync and claimant.is_in_shard_of(me):
+    if me.is_replica and claimant.is_in_shard_of(me) and data_age.may_lack_import(context, claimant):
         never_left = handoffs.recorded_slots(context.view, *YIELDING)
         if handoffs.unannounced(context.view, won & ~never_left):
             data_age.record_missed_import(context)

@@ -3,10 +3,12 @@
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slots import SLOT_COUNT
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes import gray_faults
+from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import PORT
 
 TIMEOUT_MS = 3000
@@ -161,3 +163,25 @@ def test_retries_do_not_run_while_confirmations_stall():
     repair()
     fleet.run(500)
     assert patient.replies == [2]
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+def test_a_stalled_replica_that_has_missed_an_import_is_not_elected(durable):
+    fleet, primary, replica = start("3 1", durable=durable)
+    (spare,) = spares(fleet)
+    slot = SLOT_COUNT - 1
+    source = fleet.owner_of(slot)
+    fleet.ask(source, "SET", tag_of(slot), "old")
+    repair = gray_faults.break_link(primary, replica, PORT)
+    fleet.connect(primary).send(("SET", KEY, "value"))
+    fleet.run(2 * TIMEOUT_MS)
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", primary.id)
+    fleet.run_until(lambda: not len(source.server.keyspace), "the source has deleted the key")
+    for node in (primary, spare):
+        node.kill(loses_power=True)
+    fleet.run(3 * TIMEOUT_MS)
+    repair()
+    for node in (primary, spare):
+        node.start()
+    fleet.settle()
+    assert fleet.ask(fleet.owner_of(slot), "GET", tag_of(slot)) == "old"
