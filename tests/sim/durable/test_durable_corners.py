@@ -3,8 +3,8 @@
 import pytest
 from hiredis import ReplyError
 
+from shoal.cluster import exchange
 from shoal.cluster.bus.messages import MessageType
-from shoal.cluster.membership import exchange
 from shoal.node.server.durable import confirmations
 from tests.sim.durable.test_durable import (
     KEY,
