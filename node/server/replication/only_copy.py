@@ -50,7 +50,8 @@ def _is_spare(context: ServerContext) -> bool:
 def _has_current_replica(context: ServerContext, replication: Replication) -> bool:
     broken: set[str] = set()
     if (cluster := context.cluster) is not None:
-        broken = {node.id for node in cluster.view.myself.replicas if cluster.is_broken(node)}
+        replicas = cluster.view.myself.replicas
+        broken = {node.id for node in replicas if node.is_failing or cluster.is_broken(node)}
     return any(
         replica.has_applied(replication.history.offset) and replica.node_id not in broken
         for replica in replication.stream.attached

@@ -76,6 +76,17 @@ def test_a_replica_does_not_trust_its_link_to_a_silent_primary():
     assert not exits(cluster, replica)
 
 
+def test_a_primary_does_not_trust_its_link_to_a_silent_replica():
+    cluster, primary, replica = start(1, repl_ping_replica_period=30)
+    fill_disk(primary)
+    cluster.ask(primary, "INCR", KEY)
+    cluster.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    cluster.run(1500)
+    replica.pause()
+    cluster.run(3000)
+    assert not exits(cluster, primary, "NOW")
+
+
 def test_a_replica_without_a_link_exits_if_its_primary_runs():
     cluster, primary, replica = start(1)
     fill_disk(replica)
