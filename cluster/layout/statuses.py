@@ -90,7 +90,15 @@ def own(context: LayoutContext) -> NodeStatus:
         awaits_replica=bool(empty_restart.awaited_replicas(context)),
         stalled=" ".join(sorted(health.stalled_nodes(context))),
         awaits_lost_node=awaits_lost_node(context),
+        unreachable="" if me.slot_count else " ".join(sorted(_unreachable_primaries(context))),
     )
+
+
+def _unreachable_primaries(context: Context) -> list[str]:
+    """Return the IDs of the slot owners that have not answered us for a node timeout, but have not failed."""
+    since_ms = context.now_ms - context.settings.node_timeout_ms
+    overdue = (node for node in context.view.others() if 0 < node.ping_sent_ms < since_ms)
+    return [node.id for node in overdue if node.owns_slots and not (node.is_working or node.fail)]
 
 
 def awaits_lost_node(context: Context) -> bool:

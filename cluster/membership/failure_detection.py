@@ -30,7 +30,23 @@ def timeout_at_ms(context: Context, node: Node) -> int:
     timeout of one millisecond work in Redis and must work here too.
     """
     timeout_ms = max(context.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
+    if node.ping_sent_ms and _accepts_no_connections(context, node):
+        return node.ping_sent_ms + timeout_ms
     return max(node.ping_sent_ms, node.data_received_ms) + timeout_ms
+
+
+def _accepts_no_connections(context: Context, node: Node) -> bool:
+    """Whether we cannot connect to a durable primary, and it reports that its replicas have stalled too.
+
+    How it arises: a firewall rejects all connections to the primary, but lets it open its own.
+    Why it matters: it confirms no write, and no spare can join it. Yet its packets keep it from timing out.
+    The rule: those packets do not count. The failover loses nothing, because the shard is durable.
+    """
+    if node.connected or context.terms is None:
+        return False
+    stalled = context.view.stalled_nodes_of(node)
+    in_sync = sum(replica.id not in stalled for replica in node.replicas)
+    return bool(stalled) and in_sync < context.settings.durable_replicas
 
 
 def suspect_at_ms(context: Context, node: Node) -> int | None:

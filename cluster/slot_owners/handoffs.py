@@ -283,11 +283,7 @@ def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
     primary = shard.primary
     if view.spec is None or primary is None:
         return replicas
-    if primary.is_myself:
-        stalled = context.progress.stalled
-    else:
-        link = view.links.get(primary.inbound_link)
-        stalled = frozenset(link.status.stalled.split() if link and link.status else ())
+    stalled = context.progress.stalled if primary.is_myself else view.stalled_nodes_of(primary)
     return [node for node in replicas if node.id not in stalled] or replicas
 
 

@@ -17,6 +17,7 @@ _OPTIONAL_LINES = {
     "awaits_replica": "0",
     "stalled": "",
     "awaits_lost_node": "0",
+    "unreachable": "",
 }
 """Stand in for the lines that earlier releases do not send."""
 
@@ -69,6 +70,8 @@ class NodeStatus(NamedTuple):
     """On a primary that can serve a sync: the space-separated IDs of its shard's nodes to replace."""
     awaits_lost_node: bool = False
     """Whether the node cannot win a durable term for its slots, because a lost node may have newer writes."""
+    unreachable: str = ""
+    """On a node without slots: the space-separated IDs of the slot owners that it cannot connect to."""
 
     def encode(self) -> bytes:
         return "\n".join(value if isinstance(value, str) else str(int(value)) for value in self).encode()
@@ -102,4 +105,5 @@ class NodeStatus(NamedTuple):
             awaits_replica=text["awaits_replica"] == "1",
             stalled=text["stalled"],
             awaits_lost_node=text["awaits_lost_node"] == "1",
+            unreachable=text["unreachable"],
         )

@@ -385,6 +385,11 @@ class ClusterView(Variables):
 
     # Nodes
 
+    def stalled_nodes_of(self, primary: Node) -> frozenset[str]:
+        """Return the IDs of the nodes that another primary reports as stalled. Empty without a layout."""
+        link = self.links.get(primary.inbound_link)
+        return frozenset(link.status.stalled.split() if link and link.status else ())
+
     def has_live_link(self, node: Node) -> bool:
         """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)

@@ -87,9 +87,10 @@ def _best_candidate(inventory: Inventory, group: Group, nodes: Sequence[Member])
     """Choose a node from outside the group, in the zone where the group has the fewest members.
 
     A tie goes to the zone that is hardest to place elsewhere: the one with the most nodes among the
-    candidates and in the under-replicated shards.
+    candidates and in the under-replicated shards. A node that cannot reach the primary would never act.
     """
-    candidates = [node for node in nodes if node not in group.members]
+    outsiders = (node for node in nodes if node not in group.members)
+    candidates = [node for node in outsiders if group.primary.id not in node.status.unreachable]
     in_group = count_by_zone(group.active_members)
     contention = count_by_zone(candidates)
     for shard in inventory.shards:

@@ -120,6 +120,26 @@ def test_a_stalled_replica_does_not_block_resharding(fault, durable):
     writers.check(is_durable=bool(durable))
 
 
+def test_a_durable_primary_that_accepts_no_connections_is_replaced():
+    fleet, primary, _ = start("3 1")
+    writers = Writers(fleet)
+    paths = {(node.host, primary.host, None) for node in fleet.nodes}
+    fleet.network.refuse(paths)
+    fleet.run(3 * TIMEOUT_MS)
+    assert all(accepts_writes(fleet) for _ in range(5))
+    fleet.network.stop_refusing(paths)
+    fleet.settle()
+    writers.check(is_durable=True)
+
+
+def test_a_spare_that_cannot_reach_the_primary_does_not_block_another():
+    fleet, primary, replica = start("3 1", 2)
+    gray_faults.break_link(primary, min(spares(fleet), key=lambda node: node.id))
+    replica.kill()
+    fleet.run(3 * TIMEOUT_MS)
+    assert accepts_writes(fleet)
+
+
 def test_a_long_sync_is_progress():
     fleet, primary, replica = start(spare_count=2)
     fleet.ask_all(primary, [("SET", f"{KEY}{number}", "value") for number in range(100)])
