@@ -61,6 +61,7 @@ def find_snapshots(source: Path) -> list[Snapshot]:
 
 
 def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
+    """Return the snapshots of the primaries in a parsed nodes.json."""
     snapshots = [
         Snapshot(
             directory / snapshot_name(Address(node["host"], int(node["port"])), node["name"]),

@@ -86,6 +86,7 @@ async def save_one_moment(
 
 
 async def _begin(sources: Sequence[_Source], printer: Printer, *, assumed_delay: int) -> None:
+    """Pause writes on all primaries, and hold each pause until that primary's snapshot has begun."""
     try:
         await for_each(sources, lambda source: source.prepare(assumed_delay))
         await _wait_until_idle(sources, printer)
@@ -140,6 +141,7 @@ class _Source:
         self._received = b""
 
     async def prepare(self, assumed_delay: int) -> None:
+        """Negotiate the download, and work out how early to request it, given the server's sync delay."""
         skips_delay = await negotiate(self._link)
         is_diskless = await self._directive("repl-diskless-sync") != b"no"
         self._needs_idle = not (skips_delay and is_diskless)
@@ -197,6 +199,7 @@ class _Source:
             raise MomentMissedError(f"the pause of {self.address} ran out before its snapshot began")
 
     async def hold_until_begun(self) -> None:
+        """Renew the write pause until the snapshot begins, and verify that it began within the pause."""
         if not self.head_start:
             await request_snapshot(self._link)
         beginning = await first_of(lambda: receive_beginning(self._link), self._renew)

@@ -114,6 +114,7 @@ class RuleCopier:
 
 
 def _rules_in(key: bytes, info: Reply) -> list[Rule]:
+    """Extract the compaction rules from a reply to TS.INFO."""
     fields = zip(info[::2], info[1::2], strict=False) if isinstance(info, list) else ()
     listed = next((value for name, value in fields if name in ("rules", b"rules")), None)
     rules = []

@@ -97,6 +97,7 @@ class IndexCopier:
         self._has_missed_some = False
 
     async def copy(self, definitions: Definitions, database: int = 0) -> None:
+        """Copy the indexes, aliases and synonyms that an earlier call has not copied."""
         definitions = _in_database(definitions, database)
         definitions = {name: words for name, words in definitions.items() if self._seen.get(name) != words}
         if not definitions:
@@ -143,6 +144,7 @@ class IndexCopier:
                     self._failures[name._replace(group=b"")] = str(error)
 
     async def _copy_indexes(self, definitions: Definitions, target: Client, database: int) -> None:
+        """Create the missing indexes and aliases. One that differs is a conflict, unless it is replaced."""
         try:
             has_some = not database or database in await databases_with_definitions(target)
             present = _in_database(await read_definitions(target), database) if has_some else {}

@@ -236,6 +236,7 @@ class Scaler:
             return shards_by_age(cluster.view, require_state(self.directory).ports)
 
     async def _add(self, primary: LiveNode | None) -> None:
+        """Start a node, and add it as a replica of `primary`, or else as an empty primary."""
         local = require_state(self.directory)
         new = Address(local.host, unused_port(self.directory, local))
         role = f"a replica of {primary.address}" if primary else "a primary"

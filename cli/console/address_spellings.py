@@ -53,6 +53,7 @@ def _has_positional_address(command: ArgumentParser) -> bool:
 
 
 def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
+    """Rewrite host and port options as the command's positional HOST:PORT."""
     own = command._option_string_actions.keys() - {"-h"}
     parts = _take_parts(command, args, [name for name in _PARTS if name not in own])
     if not parts:
@@ -71,6 +72,7 @@ def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
 
 
 def _as_options(command: ArgumentParser, args: list[str]) -> list[str]:
+    """Rewrite a positional address, -h and -p as the command's --host and --port."""
     parts = _take_parts(command, args, list(_PARTS))
     end = args.index("--") if "--" in args else len(args)
     found = _positional_indexes(command, args[:end])

@@ -279,6 +279,7 @@ class ClusterNodes(NodeGroup):
         return process
 
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
+        """Reserve the ports of each node, and choose its directives."""
         count = self._data_node_count + self._witness_count
         plain_ports = self._reserve_plain_ports(count, cleanup) if self._is_plain else [0] * count
         processes = []

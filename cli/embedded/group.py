@@ -86,6 +86,7 @@ class NodeGroup(CommandFaults):
         return self
 
     def _start(self, meanwhile: Callable[[], None]) -> None:
+        """Launch the nodes, run `meanwhile`, and wait until they serve. A failure undoes everything."""
         if not CAN_RUN_NODES:
             raise Error(NEEDS_POSIX)
         if self._nodes:

@@ -32,6 +32,7 @@ class Moves:
         """By node id, as of the last round."""
 
     def update(self, survey: Survey, now: float) -> list[Move]:
+        """Describe the running slot migrations, each with the progress of its reshard."""
         routes = [(*ends, slots, "key by key") for ends, slots in open_routes(survey).items()]
         for job in survey.migrations:
             copied = f", {count(job.copied_keys, 'key')} copied" if job.copied_keys else ""

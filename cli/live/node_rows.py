@@ -50,6 +50,7 @@ class NodeRows:
 
 
 def _state(survey: Survey, member: Member) -> tuple[str, str]:
+    """Return a node's state as a label and a severity."""
     peers = survey.peers_of(member).values()
     reading = member.reading
     flags = {flag for peer in peers for flag in peer.lines[member.id].flags}

@@ -106,9 +106,11 @@ class Screen:
             *(_text(f"! {caution.summary}", "yellow") for caution in overview.cautions),
         ]
         hidden = len(self._rows) - len(rows)
-        remarks = [f"and {hidden} more"] * bool(hidden) + ["* leaves out nodes that gave no figure"] * bool(
-            overview.gaps
-        )
+        remarks = []
+        if hidden:
+            remarks.append(f"and {hidden} more")
+        if overview.gaps:
+            remarks.append("* leaves out nodes that gave no figure")
         return [
             self._totals(_SECOND_LINE),
             *(self._slot_map() if overview.is_cluster else ()),

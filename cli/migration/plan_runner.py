@@ -101,6 +101,7 @@ class PlanRunner:
             self._print_resume_commands()
 
     async def _move(self, moves: Sequence[Move]) -> None:
+        """Make one attempt at the moves, and add what it has moved to the totals."""
         with progress_for(self._printer) as progress:
             mover = SlotMover(self._cluster, self._options, progress)
             self._known_marks |= {(slot, move.target) for move in moves for slot in move.slots}

@@ -100,6 +100,7 @@ class Client:
             return await self._exchange(commands, timeout)
 
     async def _exchange(self, commands: Sequence[Command], timeout: float) -> list[Reply]:
+        """Send a pipeline and read its replies. A failure or cancellation leaves the client unusable."""
         if not self.is_usable:
             raise ConnectionLostError(f"lost the connection to {self.address}")
         self.is_usable = False
@@ -182,6 +183,7 @@ async def resolve(host: str) -> set[str]:
 
 
 async def authenticate(connection: Client, credentials: Credentials, timeout: float = CALL_TIMEOUT) -> None:
+    """Send AUTH, or PING without a password, and turn a refusal into advice for the user."""
     command: Command = ("PING",)
     if credentials.password is not None:
         user = [credentials.user] if credentials.user is not None else []

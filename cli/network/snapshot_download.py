@@ -46,6 +46,7 @@ async def save_snapshot(address: Address, credentials: Credentials, path: Path) 
 
 
 async def write_snapshot(address: Address, chunks: AsyncGenerator[bytes], path: Path) -> int:
+    """Write the chunks to `path` atomically, and return their total size."""
     partial = path.with_name(path.name + ".partial")
     size = 0
     try:
@@ -108,6 +109,7 @@ async def receive_snapshot(link: Client) -> AsyncGenerator[bytes]:
 
 
 async def receive_chunks(link: Client, received: bytes) -> AsyncGenerator[bytes]:
+    """Yield the snapshot's bytes, up to its announced length or its EOF mark."""
     stream = link.raw_stream()
     address = link.address
     header, data = await _receive_header(stream, address, received)

@@ -59,6 +59,7 @@ def parse_counts(fields: Mapping[str, str], histograms: Reply) -> Counts:
 
 
 def _parse_histograms(reply: Reply) -> Counter[tuple[str, int]]:
+    """Convert the cumulative buckets of LATENCY HISTOGRAM to calls by command and upper bound."""
     durations: Counter[tuple[str, int]] = Counter()
     for name, entry in as_map(reply).items():
         numbers = [int(as_number(each)) for each in as_list(as_map(entry).get(b"histogram_usec"))]

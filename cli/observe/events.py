@@ -49,6 +49,7 @@ def _parse_tags(reply: Reply) -> tuple[Tag, ...]:
 
 
 def derive_notes(before: Sequence[NodeEntry], after: Sequence[NodeEntry]) -> Iterator[Note]:
+    """Infer events from two consecutive views, for a server without CLUSTER EVENTS."""
     old_flags = {line.id: line.flags for line in before}
     for line in after:
         added = line.flags - old_flags.get(line.id, line.flags)

@@ -93,6 +93,7 @@ class Observer:
         self._collect_events()
 
     def _collect_events(self) -> None:
+        """Add the events of the latest poll to the timeline."""
         for member in self.survey.members.values():
             if member.reading is not None:
                 self._add_start(member, member.reading)
@@ -144,6 +145,7 @@ class Observer:
         self.survey = self._survey(max(roots, key=lambda each: len(each.lines), default=self.survey.root))
 
     def _survey(self, root: Reading) -> Survey:
+        """Combine the probes' latest results into a view of the cluster that `root` belongs to."""
         results = {address: probe.result for address, probe in self._probes.items()}
         now = trio.current_time()
         members = (
@@ -168,6 +170,7 @@ async def _read(probes: Iterable[Probe], timeout: float) -> None:
 
 
 def _new_events(before: Reading | None, after: Reading) -> list[NodeEvent]:
+    """Return a node's events since its previous reading: those it reports, or else inferred ones."""
     if after.events is not None:
         known = {event.id: event for event in before.events or ()} if before is not None else {}
         return [event for event in after.events if known.get(event.id) is not event]

@@ -62,6 +62,7 @@ class Reader:
         self._last: Reading | None = None
 
     async def read(self) -> Reading:
+        """Poll the node once, and compute its rates since the previous poll."""
         if trio.current_time() - self._settings_read_at >= SETTINGS_SECONDS:
             await self._read_settings()
         own = self._requests.take_counts()  # INFO comes next, so its counters include exactly these
@@ -135,6 +136,7 @@ class Reader:
             reading.migrations = [parse_migration(as_list(job)) for job in as_list(jobs)]
 
     async def _read_events(self) -> list[NodeEvent] | None:
+        """Fetch new CLUSTER EVENTS, and return all that are remembered, or None if the node refuses."""
         sent = time.time()
         clock, reply = await self._requests.send(("TIME",), ("CLUSTER", "EVENTS", self._cursor))
         if isinstance(reply, ReplyError):

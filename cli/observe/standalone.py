@@ -47,6 +47,7 @@ class StandaloneNodes:
         """Addresses with the same run id, such as localhost and 127.0.0.1, are one node. The first counts."""
 
     def members(self, results: Mapping[Address, Reading | CliError | None], now: float) -> list[Member]:
+        """Update the known primary and replicas from the latest polls, and return them."""
         readings = {
             address: result
             for address, result in results.items()

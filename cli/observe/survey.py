@@ -169,6 +169,7 @@ def _choose_address(
 def _find_member(
     line: NodeEntry, reading: Reading | None, candidates: Sequence[Address], results: Results
 ) -> Member:
+    """Combine a node's line of CLUSTER NODES with whatever has answered at its address."""
     if _has_no_address(line) and reading is None:  # the seed's host would lead to some other node
         return Member(line, Address("", line.port), None)
     address, tried = _choose_address(line.id, candidates, results)

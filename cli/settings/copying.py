@@ -90,6 +90,7 @@ class Copier:
             raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {remedy}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:
+        """Set the model's directives on the new node, except those that an operator has chosen there."""
         own = self.own.directives
         wanted = self.model.directives
         if own is None or wanted is None:

@@ -31,6 +31,7 @@ class KeyFinder:
         return self._rule_for(command[0])(command)
 
     def _read_rule(self, name: bytes) -> _KeyRule:
+        """Ask COMMAND INFO, and return a function that extracts the keys from such a command."""
         if name.upper() in SCRIPT_CALLS:
             return _script_keys
         with suppress(ReplyError, ValueError):

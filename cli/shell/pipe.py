@@ -166,6 +166,7 @@ class _ClusterLoad:
         self._submit(commands, [key for command in commands for key in self._keys_of(command)])
 
     def _submit(self, commands: _Batch, keys: Sequence[bytes]) -> None:
+        """Queue a request whose keys share a slot. Run any other alone, after all queued ones."""
         slots = [key_slot(key) for key in keys]
         if len(set(slots)) == 1:
             self._router.add(Request(commands, keys, slots[0], is_barrier=len(set(keys)) > 1))
@@ -181,6 +182,7 @@ class _ClusterLoad:
         self._complete(replies)
 
     def _run_keyless(self, name: bytes, command: list[bytes]) -> None:
+        """Run a command without keys after all queued ones, on one primary or on all."""
         self._flush()
         if name in _SESSION_COMMANDS:
             self._session.reconnected()

@@ -129,6 +129,7 @@ class Router:
         self._clients.clear()
 
     def _run_round(self) -> Iterator[Result]:
+        """Send each node its pipeline, and then yield the results."""
         pipelines = self._next_round
         self._next_round = defaultdict(list)
         sent = []
@@ -148,6 +149,10 @@ class Router:
             yield from self._read_results(client, requests)
 
     def _read_results(self, client: BlockingClient, requests: Sequence[Request]) -> Iterator[Result]:
+        """Yield one pipeline's results, and queue its refused requests for a retry.
+
+        A request fails instead if a later one on the same key has run, since a retry would reorder them.
+        """
         refused: dict[int, Request] = {}
         last_run: dict[bytes, int] = {}  # by key, the position of the last request that ran after a refusal
         for position, request in enumerate(requests):

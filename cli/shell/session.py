@@ -158,6 +158,7 @@ class Session:
             return Frame("-", str(error).encode())
 
     def _run_on_node(self, command: Sequence[bytes]) -> Frame:
+        """Send a command on the current connection, and follow redirects if that is enabled."""
         name = command[0].upper()
         client = self.connection()
         for _ in range(_MAX_REDIRECTS):
@@ -244,6 +245,7 @@ class Session:
             self.notes.other_databases(shard.client for shard in shards)
 
     def _remember(self, command: Sequence[bytes], reply: Frame) -> None:
+        """Track the transaction, database and login that a command has changed."""
         name = command[0].upper()
         if name in (b"EXEC", b"DISCARD", b"RESET"):
             self._is_in_transaction = False

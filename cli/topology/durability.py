@@ -110,6 +110,7 @@ def _missing_replicas(view: Topology, states: States, node: LiveNode) -> Iterato
 def _no_write_quorum(
     view: Topology, states: States, node: LiveNode, replicas: Sequence[str]
 ) -> DurableProblem:
+    """Explain why too few replicas confirm a durable primary's writes, and what helps."""
     state = states[node.id]
     needed = needed_replicas(state)
     down = down_among(view, replicas)

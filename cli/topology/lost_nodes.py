@@ -62,6 +62,7 @@ def has_rejoined(view: Topology, node: LiveNode) -> bool:
 
 
 def lost_node_warnings(view: Topology) -> Iterator[str]:
+    """Yield a warning with advice for each node whose address another node has taken."""
     for line in view.displaced:
         if line.ranges:
             advice = _takeover_advice(line)

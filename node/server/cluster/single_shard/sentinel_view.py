@@ -154,6 +154,7 @@ class SentinelView:
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
     def _describe(self, node: Node, name: str, role: str) -> Fields:
+        """Return the fields that Sentinel reports for a node in any role."""
         address = self.sentinel_address(node) if role == "sentinel" else None
         host, port = address or self.address(node)
         now_ms = self._context.keyspace.steady_ms
