@@ -10,7 +10,7 @@ patches:
       # Keep the number of pods here. After `kubectl scale`, an apply without --server-side goes back to it.
       - {op: replace, path: /spec/replicas, value: 6}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-layout 3 1}
-      # The service omits pods that have no address. While one of the named pods is missing, no cluster is founded.
+      # The service omits pods that have no address. While one of the named pods is missing, no cluster is bootstrapped.
       - op: add
         path: /spec/template/spec/containers/0/args/-
         value: --cluster-seeds shoal-nodes:6379 shoal-0.shoal-nodes:6379 shoal-1.shoal-nodes:6379 shoal-2.shoal-nodes:6379
