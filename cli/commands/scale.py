@@ -180,7 +180,7 @@ class Scaler:
         async with self.open() as cluster:
             shards = shards_by_age(cluster.view, require_state(self.directory).ports)
             if len(shards) < primaries:
-                raise CliError("a new primary has become a replica, to fill a seat of cluster-layout")
+                raise CliError("a new primary has become a replica, because cluster-layout needs one")
             leaving = [shard for shard in shards[primaries:] if shard.primary.line.ranges]
             weights = {shard.primary.id: Fraction(1) for shard in shards[:primaries]}
             weights |= {shard.primary.id: Fraction(0) for shard in leaving}

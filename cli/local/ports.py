@@ -61,7 +61,7 @@ def is_open(cluster: LocalCluster, port: int) -> bool:
 
 
 def closed_ports(cluster: LocalCluster) -> dict[int, Address]:
-    """The plain ports that no running node has, by usual port."""
+    """The plain ports that no running node has, by client port."""
     ports = {own: plain_port(cluster, own) for own in cluster.ports}
     return {
         own: Address(cluster.host, port) for own, port in ports.items() if port and not is_open(cluster, port)
@@ -167,7 +167,7 @@ def _extra_advice(port: int, option: str) -> str:
 
 
 def _holder_of(port: int) -> LocalServer | None:
-    """The local server that has this port now, as a usual port or as a plain one."""
+    """The local server that has this port now, as a client port or as a plain one."""
     return next((server for server in take_inventory().servers if is_open(server.cluster, port)), None)
 
 

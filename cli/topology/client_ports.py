@@ -1,4 +1,4 @@
-"""Find a cluster's usual ports from one of its plain ports, which hides the cluster on purpose.
+"""Find a cluster's client ports from one of its plain ports, which hides the cluster on purpose.
 
 INFO there still has the listeners and the run id of one node, but not its host. A tunnel or a load balancer
 may also stand in between. So an address counts only if its cluster has the node with that run id.
@@ -35,7 +35,7 @@ async def client_port_address(address: Address, credentials: Credentials) -> Add
     except CliError as problem:
         if isinstance(problem, ReplyError) and problem.code == "CLUSTERDOWN":
             raise CliError(
-                f"the shard behind the plain port {address} is down; give a node's usual port"
+                f"the shard behind the plain port {address} is down; give a node's client port"
             ) from problem
         return address
     failures: list[str] = []
@@ -43,8 +43,8 @@ async def client_port_address(address: Address, credentials: Credentials) -> Add
     if found := await first_of(candidates) or await first_of(await _replicas(address, credentials)):
         return found
     raise CliError(
-        f"{address} is the plain port of a cluster, and this command must also reach its usual ports",
-        [*failures, "Give a node's usual port, or run this where the nodes are. shoal cli needs neither."],
+        f"{address} is the plain port of a cluster, and this command must also reach its client ports",
+        [*failures, "Give a node's client port, or run this where the nodes are. shoal cli needs neither."],
     )
 
 

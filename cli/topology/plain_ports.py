@@ -35,6 +35,6 @@ async def refuse_plain_port(server: Client) -> None:
 
 def plain_port_error(address: Address) -> CliError:
     return CliError(
-        f"{address} is the plain port of a cluster, and this command needs a node's usual port",
+        f"{address} is the plain port of a cluster, and this command needs a node's client port",
         ["shoal ls lists the ports of a local cluster. To send commands here, use shoal cli."],
     )

@@ -118,7 +118,7 @@ class ServerSession(Session):
 
     @property
     def home_slot(self) -> int | None:
-        """On the usual port of a single shard, all databases are alike."""
+        """On the client port of a single shard, all databases are alike."""
         slot = self.db.home_slot
         return None if slot is None or (self.server.gates.has_databases and not self.client.is_link) else slot
 

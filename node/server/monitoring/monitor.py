@@ -35,13 +35,13 @@ class Monitors:
             _show(session, argv, [each for each in self.sessions if is_for_all or not each.is_plain])
 
     def feed_forwarded(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
-        """Show a plain client's command as it has sent it. A usual port shows what its node runs instead."""
+        """Show a plain client's command as it has sent it. A client port shows what its node runs instead."""
         if entry.script_at or not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
             _show(session, argv, [each for each in self.sessions if each.is_plain])
 
 
 def _is_of_application(session: Session, entry: CommandEntry) -> bool:
-    """On a usual port, only commands on data count. A node's login looks like that of any client."""
+    """On a client port, only commands on data count. A node's login looks like that of any client."""
     if session.is_script:
         return not session.client.is_replay
     is_on_data = (entry.uses_database or entry.is_write or entry.spec.channels) and not entry.spec.internal

@@ -20,9 +20,9 @@ def refusal_of(entry: CommandEntry) -> str | None:
         return "ERR This instance has cluster support disabled"
     if spec.runs_on is not RunsOn.USUAL_PORT:
         return None
-    advice = "Use the node's usual port."
+    advice = "Use the node's client port."
     if spec.name in ("SYNC", "PSYNC", "REPLCONF"):
-        advice = "Use 'shoal backup' to copy all data. A node's usual port gives only its own shard."
+        advice = "Use 'shoal backup' to copy all data. A node's client port gives only its own shard."
     return f"ERR '{spec.full_name}' is not available on the plain port. {advice}"
 
 

@@ -298,7 +298,7 @@ class PlainPort:
         if len(client.slot_of_each_shard) > 1:
             raise CommandError(
                 f"ERR '{entry.spec.full_name}' would cover only one shard of database 0."
-                " Use a database above 0, or a node's usual port."
+                " Use a database above 0, or a node's client port."
             )
         self._forward(client, entry, argv)
 
@@ -334,7 +334,7 @@ class PlainPort:
         for directive in effective:
             if directive.mutable and not directive.shareable:
                 raise CommandError(
-                    f"ERR '{directive.name}' belongs to one node. Set it on that node's usual port."
+                    f"ERR '{directive.name}' belongs to one node. Set it on that node's client port."
                 )
         handler = self._run_here if effective and self._context.gates.shares_state else self._tell_all_shards
         handler(client, entry, argv)

@@ -13,7 +13,7 @@ from tests.sim.nodes.client import Client
 from tests.sim.plain.plain_cluster import C, PlainCluster, PlainConnection
 
 
-@pytest.mark.parametrize("database", [None, 0, 1], ids=["usual port", "spread", "whole"])
+@pytest.mark.parametrize("database", [None, 0, 1], ids=["client port", "spread", "whole"])
 def test_a_watch_breaks_if_its_key_has_been_away_and_only_then(database):
     cluster = PlainCluster(0)
     _, home, away = cluster.nodes

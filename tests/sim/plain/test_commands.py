@@ -38,7 +38,7 @@ def test_every_node_looks_like_a_standalone_primary(cluster):
         assert {"standalone", "master"} <= {word for word in hello if isinstance(word, str)}
         assert client("ROLE")[0] == "master"
         assert client("CLUSTER", "SLOTS") == "ERR This instance has cluster support disabled"
-        assert "usual port" in client("PSYNC", "?", -1)
+        assert "client port" in client("PSYNC", "?", -1)
 
 
 def test_a_key_is_stored_on_its_owner_and_the_usual_port_still_redirects(cluster):
