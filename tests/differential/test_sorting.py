@@ -1,6 +1,6 @@
 """SORT gives the same replies and data as Valkey 8.1, for every kind of weight.
 
-Redis 8.0 refuses weights that are hexadecimal or begin with a space.
+Redis 8.8 refuses weights that are empty, begin with a space or have a zero byte.
 """
 
 from __future__ import annotations
@@ -49,7 +49,9 @@ SORTS: list[Part] = [
     concat("SORT", SOURCES, "BY", "nostar", several(one_of(LIMIT, ORDER, ALPHA), 3), STORE),
     concat("SORT_RO", SOURCES, several(one_of(LIMIT, ORDER, GET, ALPHA, STORE), 3)),
     concat("SORT", SOURCES, "BY"),
-    concat("SORT", one_of(SOURCES, pick("none", "text")), several(WRONG, 2)),
+    # Other families put any elements into these keys, and compare with Redis.
+    concat("SORT", pick("none", "text"), ALPHA, several(WRONG, 2)),
+    concat("SORT", SOURCES, several(WRONG, 2)),
 ]
 COMMANDS: list[Part] = [
     concat("RPUSH", "list", several(ELEMENTS, 6, 1)),
@@ -62,6 +64,7 @@ COMMANDS: list[Part] = [
     concat("HSET", formatted("h_{}", ELEMENTS), pick("f", "g"), WEIGHTED),
     concat("SET", "text", "x"),
     concat("DEL", pick("list", "set", "zset")),
+    concat("SORT", one_of(SOURCES, pick("none", "text")), several(WRONG, 2)),
     *SORTS,
     *SORTS,
 ]
