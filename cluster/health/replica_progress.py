@@ -49,7 +49,8 @@ def observe(context: Context, event: ReplicasObserved) -> None:
     stalled = set()
     for node in nodes:
         progress = tracker.replicas[node.id]
-        link = event.links.get(node.id)
+        # One that has timed out on the bus counts for no write quorum, even if its replication works.
+        link = None if node.has_timed_out else event.links.get(node.id)
         _track_connections(progress, link, elapsed_ms, timeout_ms)
         _track_position(progress, link, elapsed_ms, timeout_ms)
         if progress.has_timed_out or progress.is_flapping or reports.health_of(context, node).is_broken:

@@ -9,7 +9,7 @@ from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes import gray_faults
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.nodes.node import PORT
+from tests.sim.nodes.node import BUS_PORT, PORT
 
 TIMEOUT_MS = 3000
 
@@ -47,6 +47,7 @@ def close_client_port(fleet, node):
 FAULTS = {
     "link": lambda fleet, node, peer: gray_faults.break_link(node, peer),
     "one-way replication": lambda fleet, node, peer: gray_faults.break_link(node, peer, PORT, one_way=True),
+    "bus link": lambda fleet, node, peer: gray_faults.break_link(node, peer, BUS_PORT),
     "client port": lambda fleet, node, peer: close_client_port(fleet, node),
     "full disk": lambda fleet, node, peer: gray_faults.fill_disk(node),
     "crash loop": lambda fleet, node, peer: gray_faults.crash_in_a_loop(node, up_ms=900, down_ms=300),
