@@ -122,7 +122,8 @@ class Exploration:
         for number, step in enumerate(self._clean.exposed_to(kind.name), 1):
             if step.command.name in FLUSHES:
                 continue
-            site = kind.blames(self._clean, step).site
+            blamed = kind.blames(self._clean, step)
+            site = blamed and blamed.site
             if step.command.queued or not (has_application and site and site.is_test):
                 candidates.append((number, step))
             elif kind.is_target(self._clean, step):
@@ -130,7 +131,7 @@ class Exploration:
         return candidates
 
     def _identity(self, kind: Kind, step: Step) -> str:
-        return identity_of(kind.name, *kind.groups_by(kind.blames(self._clean, step)))
+        return identity_of(kind.name, *kind.groups_by(kind.blames(self._clean, step) or step))
 
     def _skip_if_known(self, identity: str) -> bool:
         if identity in self._baseline:
@@ -183,7 +184,7 @@ class Exploration:
             self.result.outcomes.append(Outcome(Verdict.UNSTABLE, report=text))
 
     def _describe(self, kind: Kind, trial: Trial, judgment: Judgment) -> Outcome:
-        step = kind.blames(trial.run, trial.hit)
+        step = kind.blames(trial.run, trial.hit) or trial.hit
         site = step.site
         failure = trial.run.failure
         option = self._subject.repeat_option(trial.injection)

@@ -48,8 +48,8 @@ class Kind:
     judge: Callable[[Trial], Judgment]
     is_target: Callable[[Run, Step], bool] = lambda run, step: True
     """Whether an exposed command of the clean run is worth a fault."""
-    blames: Callable[[Run, Step], Step] = lambda run, step: step
-    """Gives the command whose sender has to cope with a fault at this one."""
+    blames: Callable[[Run, Step], Step | None] = lambda run, step: step
+    """Gives the command whose sender has to cope with a fault at this one, if that was recorded."""
     groups_by: Callable[[Step], tuple[str, ...]] = _command_and_site
     max_similar: int | None = 2
     """How many commands with the same call site and fingerprint get the fault, in one test."""
@@ -180,9 +180,13 @@ def _judge_expiry(trial: Trial) -> Judgment:
 # --- disconnected subscribers ----------------------------------------------------------------------
 
 
-def _subscription(run: Run, publish: Step) -> Step:
-    """Find the latest subscription. If a fixture has made it, only the PUBLISH is known."""
-    return next((each for each in reversed(run.before(publish)) if each.command.name in _SUBSCRIBES), publish)
+def _subscription(run: Run, publish: Step) -> Step | None:
+    """Find the latest subscription. That of a fixture is not recorded."""
+    return next((each for each in reversed(run.before(publish)) if each.command.name in _SUBSCRIBES), None)
+
+
+def _has_own_subscriber(run: Run, publish: Step) -> bool:
+    return _subscription(run, publish) is not None or not run.has_only_shared_subscribers
 
 
 def _judge_dropped_subscribers(trial: Trial) -> Judgment:
@@ -253,7 +257,7 @@ KINDS = (
     Kind("noscript", "NOSCRIPT", _judge_noscript),
     Kind("expire", "Expired at", _judge_expiry, lambda run, step: _first_look(run, step) is not None),
     Kind(
-        "drop-subscribers", "Dropped at", _judge_dropped_subscribers,
+        "drop-subscribers", "Dropped at", _judge_dropped_subscribers, _has_own_subscriber,
         blames=_subscription, max_similar=1, options={"delay_ms": RESUBSCRIBE_MS},
     ),
     Kind(

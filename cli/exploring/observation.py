@@ -29,7 +29,7 @@ def observing(injection: Injection | None) -> Iterator[Observation]:
             observation.commands = [each for each in record.read() if each.fault in paths]
             if observation.commands:
                 observation.has_ttl = read_ttls()
-                observation.open_clients = _open_clients()
+                observation.open_clients = open_clients()
 
 
 def _rule_for(injection: Injection) -> Rule:
@@ -38,9 +38,12 @@ def _rule_for(injection: Injection) -> Rule:
     return rule
 
 
-def _open_clients() -> list[str]:
+def open_clients(*filters: str) -> list[str]:
+    """Name the connections of all nodes as their records do. The filters are those of CLIENT LIST."""
     clients = []
     for process in list(NodeProcess.instances):
         with suppress(Error):
-            clients += re.findall(r"^id=\d+ addr=\S+", process.call("CLIENT", "LIST").text, re.MULTILINE)
+            clients += re.findall(
+                r"^id=\d+ addr=\S+", process.call("CLIENT", "LIST", *filters).text, re.MULTILINE
+            )
     return clients

@@ -118,6 +118,8 @@ class Run:
     steps: Sequence[Step] = ()
     observation: Observation = field(default_factory=Observation)
     failure: Failure | None = None
+    has_only_shared_subscribers: bool = False
+    """Whether the subscribers at its start are all older than the test. Later tests may need those."""
 
     @property
     def hit(self) -> Step | None:

@@ -21,7 +21,7 @@ from typing import Any, Literal
 import pytest
 
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.exploring.observation import observing
+from shoal.cli.exploring.observation import observing, open_clients
 from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step, hang_timeout
 from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.pytest_plugin.call_sites import Frames, Tracer
@@ -54,6 +54,7 @@ class RepeatableTest:
         self._attributes = dict(getattr(item.instance, "__dict__", {}))
         self._keys: SavedKeys | None = None
         self._has_keys = False
+        self._shared_subscribers: list[str] = []
         self._blocked_at_start: set[tuple[NodeProcess, str]] = set()
 
     def repeat_option(self, injection: Injection) -> str:
@@ -66,10 +67,13 @@ class RepeatableTest:
 
     def prepare_keys(self) -> None:
         """Save the keys in the first run, and restore them once in each later one."""
+        if self._has_keys:
+            return
+        self._shared_subscribers = open_clients("TYPE", "pubsub")
         if self._keys is None:
             self._keys = SavedKeys()
             self._blocked_at_start = blocked_clients()
-        elif not self._has_keys:
+        else:
             self._keys.restore()
         self._has_keys = True
 
@@ -78,6 +82,10 @@ class RepeatableTest:
         """Record the commands of the test's call, and inject a fault. Only reruns are traced."""
         self.prepare_keys()
         run = self._current
+        if shared := self._shared_subscribers:
+            run.has_only_shared_subscribers = set(open_clients("TYPE", "pubsub")) <= set(shared)
+            if injection is not None:
+                injection = injection._replace(options={**injection.options, "spared": shared})
         try:
             with observing(injection) as run.observation, ExitStack() as stack:
                 if self.is_rerunning:

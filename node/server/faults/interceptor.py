@@ -13,8 +13,8 @@ from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.faults.kinds import KINDS, hold_for_earlier_replies, hold_if_delayed
-from shoal.node.server.faults.recording import describe, describe_client, describe_context
-from shoal.node.server.faults.state import Client, Command, Fault, FaultState
+from shoal.node.server.faults.recording import describe, describe_context
+from shoal.node.server.faults.state import Client, Command, Fault, FaultState, client_name
 from shoal.node.server.server import Server
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, UNKNOWN, CommandEntry
@@ -148,11 +148,13 @@ class Faults:
         self, caller: Session, session: Session, entry: CommandEntry, argv: Arguments
     ) -> None:
         if self._record is not None and self._state.client_of(caller) is not None:
-            self._record({**describe(session, entry, argv), **describe_client(caller), "is_in_script": True})
+            self._record(
+                {**describe(session, entry, argv), "client": client_name(caller), "is_in_script": True}
+            )
 
     def _note(self, session: Session, entry: CommandEntry, argv: Arguments, **fields: object) -> None:
         if self._record is not None and argv[0].upper() not in _SET_UP:
-            self._record({**describe(session, entry, argv), **describe_client(session), **fields})
+            self._record({**describe(session, entry, argv), "client": client_name(session), **fields})
 
 
 def _command(session: Session, client: Client, entry: CommandEntry, argv: Arguments, flags: int) -> Command:

@@ -13,7 +13,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.persistence import dump_payload
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
-from shoal.node.server.faults.state import Client, Command, Fault, FaultState, Outage
+from shoal.node.server.faults.state import Client, Command, Fault, FaultState, Outage, client_name
 from shoal.node.server.server import Server
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.gates import READ_ONLY_REPLICA
@@ -166,7 +166,8 @@ def _publishes_to_subscribers(state: FaultState, command: Command) -> bool:
 def _drop_subscribers(state: FaultState, fault: Fault, command: Command) -> bool:
     """Disconnect this node's subscribers, and delay the message so that they have time to return."""
     for session in _subscribers(state, command):
-        session.close_after_reply()
+        if client_name(session) not in fault.spared:
+            session.close_after_reply()
     return _delay(state, fault, command)
 
 

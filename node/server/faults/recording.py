@@ -31,10 +31,6 @@ def describe(session: Session, entry: CommandEntry, argv: Arguments) -> dict[str
     }
 
 
-def describe_client(session: Session) -> dict[str, Any]:
-    return {"client": f"id={session.id} addr={session.address}"}
-
-
 def describe_context(state: FaultState, command: Command) -> dict[str, Any]:
     """Return the further fields of a command that has passed the gates."""
     database = command.session.db

@@ -28,6 +28,13 @@ class Fault:
     delay_ms: int = 0
     outage_for: Sequence[str] = ()
     """If a "close" hits a command with one of these names, the client's retries fail too."""
+    spared: Sequence[str] = ()
+    """The subscribers that "drop-subscribers" leaves alone, named as by `client_name`."""
+
+
+def client_name(session: Session) -> str:
+    """Identify a connection among those of all nodes, as its line of CLIENT LIST begins."""
+    return f"id={session.id} addr={session.address}"
 
 
 @dataclass(slots=True)

@@ -80,3 +80,16 @@ def test_save(app):
 def test_order(app):
     app.order()
     assert app.total() == b"7"
+
+
+@pytest.fixture(scope="module")
+def shared_subscriber(shoal_server):
+    with shoal_server.client() as client, client.pubsub() as subscriber:
+        subscriber.subscribe("shared")
+        subscriber.get_message(timeout=None)
+        yield
+
+
+@pytest.mark.parametrize("name", ["fixed_first", "fixed_second"])
+def test_a_subscriber_that_other_tests_need_is_spared(shared_subscriber, shoal_redis, name):
+    assert shoal_redis.publish("shared", name) == 1
