@@ -49,15 +49,19 @@ class SavedKeys:
 
 def read_ttls() -> dict[str, bool]:
     """Return whether each key of the running nodes has a TTL."""
-    has_ttl = {}
+    has_ttl: dict[str, bool] = {}
     for process in list(NodeProcess.instances):
         with suppress(Error):
-            for number in _databases(process):
+            for number, has_volatile_keys in _databases(process).items():
                 keys = _names(process, number)
-                replies = _call(process, number, [("PTTL", key) for key in keys])
-                for key, reply in zip(keys, replies, strict=True):
-                    has_ttl[key.decode("utf-8", "surrogateescape")] = int(reply.data) != -1
+                volatile = _volatile(process, number, keys) if has_volatile_keys else set()
+                has_ttl |= {key.decode("utf-8", "surrogateescape"): key in volatile for key in keys}
     return has_ttl
+
+
+def _volatile(process: NodeProcess, number: int, keys: list[bytes]) -> set[bytes]:
+    replies = _call(process, number, [("PTTL", key) for key in keys])
+    return {key for key, reply in zip(keys, replies, strict=True) if int(reply.data) != -1}
 
 
 def _read_definitions(process: NodeProcess) -> _Definitions:
@@ -78,12 +82,14 @@ def _write_definitions(process: NodeProcess, saved: _Definitions) -> None:
             _call(process, number, [*indexes, *words, *wanted])
 
 
-def _databases(process: NodeProcess) -> list[int]:
-    """List the databases that have keys. Raises Error for a replica."""
+def _databases(process: NodeProcess) -> dict[int, bool]:
+    """Map the databases that have keys to whether any has a TTL. Raises Error for a replica."""
     fields = process.info("INFO", "keyspace", "replication")
     if fields["role"] != "master":
         raise Error(f"{process} is a replica")
-    return [int(name[2:]) for name in fields if name.startswith("db")]
+    return {
+        int(name[2:]): ",expires=0," not in text for name, text in fields.items() if name.startswith("db")
+    }
 
 
 def _read(process: NodeProcess, number: int) -> _Keys:
@@ -101,7 +107,8 @@ def _write(process: NodeProcess, number: int, keys: _Keys) -> None:
 
 
 def _names(process: NodeProcess, number: int) -> list[bytes]:
-    return [key.data for key in _call(process, number, [("KEYS", "*")])[0].items]
+    reply = _call(process, number, [("KEYS", "*")])[0] if number else process.call("KEYS", "*")
+    return [key.data for key in reply.items]
 
 
 def _call(process: NodeProcess, number: int, commands: Sequence[Command]) -> list[Frame]:
