@@ -55,8 +55,11 @@ def may_be_alive(node: Node) -> bool:
     return not (node.fail or node.refused_ms or node.noaddr)
 
 
-class _NodeRequest(ClientPipeline):
-    """The request to one node. It has its own queue, so that the client can go on without its reply."""
+class NodeRequest(ClientPipeline):
+    """Sends a request on a link, and calls `on_end` with its reply, or with None if it may be retried.
+
+    It has its own queue, so that no client has to wait for it.
+    """
 
     def __init__(self, link: Link, data: bytes, on_end: Callable[[bytes | None], None]) -> None:
         super().__init__(link.session)
@@ -169,10 +172,10 @@ class FanOut:
         link = self._forwarding.pool.link_to(node, self._links)
         self._asked.add(node)
         first = link.requests[0].client if link.requests else None
-        is_overdue = isinstance(first, _NodeRequest) and first.asked_ms + BEST_EFFORT_MS <= self.began_ms
+        is_overdue = isinstance(first, NodeRequest) and first.asked_ms + BEST_EFFORT_MS <= self.began_ms
         if not (self._is_best_effort and is_overdue):
             self._awaited.add(node)
-            _NodeRequest(link, data, partial(self._record_reply, node))
+            NodeRequest(link, data, partial(self._record_reply, node))
 
     def _record_reply(self, node: Node, reply: bytes | None) -> None:
         """Store a node's reply. None stands for a failure, after which the timer asks again."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.slot_sets import ranges_of
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.slots import SLOT_COUNT, home_slot
 from shoal.cluster.state.view import Node
 from shoal.node.server.state.context import ServerContext
 
@@ -25,6 +25,8 @@ class Routes:
         """One slot of each shard, also of a failed one: a command for all shards must not leave it out."""
         self.nearest_slot = 0
         """A slot for commands that any shard can run. It belongs to this node's shard, if that works."""
+        self.whole_database_of: dict[Node | None, int] = {}
+        """For each primary that owns whole databases, the lowest of them."""
         self.is_single_shard = False
         """If so, database 0 is whole too."""
         self._primaries: list[tuple[Node, int, bool]] = []
@@ -56,4 +58,7 @@ class Routes:
         for node in nodes:
             for first, last in () if node.is_failing else ranges_of(node.slot_bits):
                 self.owners[first : last + 1] = [node] * (last + 1 - first)
+        if self._context.config.cluster_whole_databases:
+            databases = reversed(range(1, len(self._context.keyspace.databases)))
+            self.whole_database_of = {self.owners[home_slot(database)]: database for database in databases}
         return True

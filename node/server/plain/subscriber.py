@@ -3,7 +3,7 @@
 How it arises: key events and shard channels exist only on the primary that has the key or the slot.
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
 The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
-another primary is concerned now, the client is disconnected. `remote_key_events.py` has the one exception.
+another primary is concerned now, the client is disconnected. `remote_subscriptions.py` has the exception.
 
 Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
 the bus, and PUBLISH would not count the client. They all take one link, which keeps their order.
@@ -28,7 +28,7 @@ from shoal.node.server.plain.fan_out import ALL_PERMISSIONS
 from shoal.node.server.plain.link import Identity, Link, renamed
 from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
-from shoal.node.server.plain.remote_key_events import RemoteKeyEvents
+from shoal.node.server.plain.remote_subscriptions import RemoteSubscriptions
 from shoal.node.server.state.client_state import Kind
 
 _KINDS = {kind.value + b"message": kind for kind in Kind}
@@ -54,14 +54,20 @@ class Subscriber:
         self._ending: set[tuple[Kind, bytes]] = set()
         self._links: dict[int, LinkSet] = {}
         """By database, which decides where a shard channel is."""
-        self._remote_events = RemoteKeyEvents(client, self._pushed_by_remote_shard)
+        self._remote = RemoteSubscriptions(client, self._pushed_by_remote_shard)
         client.forwarding.route_watchers[self._check_routes] = None
 
     def subscribe(self, kind: Kind, names: Arguments) -> None:
-        if patterns := [
-            name for name in names if (kind, name) not in self._sources and self._is_catch_all(kind, name)
-        ]:
-            self._remote_events.add(patterns, lambda: self._subscribe(kind, names))
+        """Subscribe on the other shards where that is needed, and then on the names' own primaries."""
+        needs_other_shards = False
+        for name in names:
+            if (kind, name) not in self._sources and (kind is Kind.SHARD or self._is_catch_all(kind, name)):
+                slot, _ = self._place(kind, name)
+                assert slot is not None
+                self._remote.add((kind, name), slot)
+                needs_other_shards = True
+        if needs_other_shards:
+            self._remote.when_confirmed(lambda: self._subscribe(kind, names))
         else:
             self._subscribe(kind, names)
 
@@ -77,7 +83,11 @@ class Subscriber:
             self._request([[kind.value + b"subscribe", *some]], slot) for slot, some in by_slot.items()
         ]
 
-        def confirm(_: list[bytes]) -> bytes:
+        def confirm(replies: list[bytes]) -> bytes:
+            if error := next(filter(merges.is_error, replies), None):
+                for name in places:
+                    self._remote.remove((kind, name))
+                return error
             session = self._client.session
             for name, place in places.items():
                 self._sources[kind, name] = _Sources([], *place)
@@ -88,8 +98,7 @@ class Subscriber:
             return encode(self._pubsub.subscribe(session, kind, names), session.resp)
 
         if requests:
-            merge = merges.unless_failed(confirm, is_write=False)
-            self._client.start(Operation(requests, merge, self._links_of_database(), is_pushed=True))
+            self._client.start(Operation(requests, confirm, self._links_of_database(), is_pushed=True))
         else:
             self._client.answer(confirm([]), is_pushed=True)
 
@@ -98,12 +107,19 @@ class Subscriber:
 
         It waits for the primaries, so that PUBLISH counts the client only if it gets the message.
         """
+        names = names or [name for its_kind, name in self._sources if its_kind is kind]
+        for name in names:
+            self._remote.remove((kind, name))
+        if kind is Kind.SHARD:
+            self._remote.when_confirmed(lambda: self._unsubscribe(kind, names))
+        else:
+            self._unsubscribe(kind, names)
+
+    def _unsubscribe(self, kind: Kind, names: Arguments) -> None:
         by_link: dict[Link, list[Arguments]] = defaultdict(list)
-        for name in names or [name for its_kind, name in self._sources if its_kind is kind]:
+        for name in names:
             if (sources := self._sources.get((kind, name))) is not None:
                 self._ending.add((kind, name))
-                if kind is Kind.PATTERN:
-                    self._remote_events.remove(name)
                 for link in sources.links:
                     by_link[link].append([kind.value + b"unsubscribe", name])
         requests = [self._request(some, 0) for some in by_link.values()]
@@ -130,7 +146,7 @@ class Subscriber:
 
     def end(self) -> None:
         self._sources.clear()
-        self._remote_events.end()
+        self._remote.end()
         del self._client.forwarding.route_watchers[self._check_routes]
         for link in [link for links in self._links.values() for link in links.by_node.values()]:
             link.close("its client has gone")
@@ -176,7 +192,7 @@ class Subscriber:
 
     def _check_routes(self) -> None:
         self._check_sources(self._sources.values())
-        self._remote_events.follow()
+        self._remote.follow_routes()
 
     def _check_sources(self, sources: Iterable[_Sources]) -> None:
         """Disconnect the client if a subscription lacks an open link to a primary that it needs."""
@@ -207,12 +223,18 @@ class Subscriber:
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
     def _pushed_by_remote_shard(self, link: Link, data: bytes) -> None:
-        """Pass on a key event that `RemoteKeyEvents` has received."""
-        word, name, channel, *_ = merges.elements(data)
-        if merges.text(word) == b"pmessage" and merges.text(channel).startswith(EVENT_CHANNELS):
-            sources = self._sources.get((Kind.PATTERN, merges.text(name)))
-            if sources is not None and sources.links[0].node is not link.node:
-                self._pushed(sources.links[0], data)
+        """Pass on a key event or a shard channel's message that `RemoteSubscriptions` has received."""
+        word, name, *rest = merges.elements(data)
+        name = merges.text(name)
+        if merges.text(word) == b"sunsubscribe":
+            self._remote.renew(link, (Kind.SHARD, name))
+        kind = _KINDS.get(merges.text(word))
+        if kind is None or not self._remote.is_on(link, (kind, name)):
+            return
+        reaches_all_nodes = kind is Kind.PATTERN and not merges.text(rest[0]).startswith(EVENT_CHANNELS)
+        sources = self._sources.get((kind, name))
+        if sources is not None and sources.links[0].node is not link.node and not reaches_all_nodes:
+            self._pushed(sources.links[0], data)
 
     def _check_shard_channel(self, link: Link, name: bytes) -> None:
         """Disconnect the client if the primary has ended its subscription to a shard channel.

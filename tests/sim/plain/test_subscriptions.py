@@ -93,6 +93,44 @@ def test_a_shard_channel_is_heard_until_its_primary_dies(cluster, database):
     assert not listener.is_open
 
 
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_shard_channel_gets_each_message_of_each_database_once(cluster, database):
+    listener = cluster.plain(database)
+    publishers = [cluster.plain(number) for number in range(4)]
+    for channel in KEYS:
+        listener("SSUBSCRIBE", channel)
+        for publisher in publishers:
+            assert publisher("SPUBLISH", channel, "one") == 1
+            assert publisher("EVAL", "return redis.call('SPUBLISH', KEYS[1], 'one')", 1, channel) == 1
+            assert publisher("PUBSUB", "SHARDNUMSUB", channel) == [channel, 1]
+        assert cluster.ask(cluster.owner(channel), "SPUBLISH", channel, "one") == 1
+        assert messages(cluster, listener) == [["smessage", channel, "one"]] * 9
+        assert listener("SUNSUBSCRIBE") == ["sunsubscribe", channel, 0]
+        assert [publisher("SPUBLISH", channel, "two") for publisher in publishers] == [0] * 4
+
+
+def test_a_shard_channel_follows_the_database_of_its_publisher(cluster):
+    listener = cluster.plain()
+    listener("SSUBSCRIBE", B)
+    for change in (
+        lambda: cluster.fail_over(cluster.home(1)),
+        lambda: cluster.move(home_slot(1), cluster.owner(A)),
+        lambda: cluster.move(home_slot(1), cluster.owner(B)),
+    ):
+        change()
+        cluster.run(1100)
+        assert [cluster.plain(database)("SPUBLISH", B, "one") for database in range(4)] == [1] * 4
+        assert messages(cluster, listener) == [["smessage", B, "one"]] * 4
+
+
+def test_a_shard_channel_in_a_whole_database_does_not_need_the_owner_of_its_slot(cluster):
+    cluster.owner(A).pause()
+    listener = cluster.plain(1)
+    assert listener("SSUBSCRIBE", A) == ["ssubscribe", A, 1]
+    assert cluster.plain(1)("SPUBLISH", A, "one") == 1
+    assert messages(cluster, listener) == [["smessage", A, "one"]]
+
+
 def test_the_work_for_a_subscription_does_not_grow_with_the_earlier_ones(cluster, monkeypatch):
     listener, looks, slots = cluster.plain(1), [], Subscriber._slots
     monkeypatch.setattr(Subscriber, "_slots", lambda self, slot: looks.append(slot) or slots(self, slot))
