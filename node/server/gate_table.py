@@ -140,7 +140,7 @@ GATES = (
     Gate("unconfirmed read", is_about_keys, "NOREPLICAS Not enough good replicas to confirm a read.",
          when=lambda g: g.lacks_durable_replicas and g.has_linearizable_reads, script=None),
 
-    Gate("subscriber", all_but(*SUBSCRIPTIONS), GateChecks.check_subscriber,
+    Gate("subscriber", all_but(*SUBSCRIPTIONS, "PING"), GateChecks.check_subscriber,
          client=lambda c: c.subscriptions is not None, script=None, on_proxy=True),
     Gate("stale replica", lacking(Flag.STALE),
          "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",

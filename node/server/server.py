@@ -391,7 +391,7 @@ class Server:
         port = PlainPort(self.context, *parts, PubSub(self.client_eviction))
         self.plain_ports.append(port)
         if self.native_input is not None:
-            self.native_input.forward_to(self.acl, port.forwarding, port.is_simple)
+            self.native_input.forward_to(self.acl, port.forwarding)
         return port
 
     def prepare_plain_port(self) -> None:

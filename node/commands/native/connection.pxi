@@ -10,7 +10,7 @@ from shoal.node.resp.native.writer cimport (
 
 
 cdef Outcome ping(NativeCall call) except FAILED:
-    if call.argc > 1:
+    if call.argc > 1 or (call.resp == 2 and call.session.subscriptions is not None):
         return DECLINED
     append(&call.reply, literal(b"+PONG\r\n"))
     return DONE

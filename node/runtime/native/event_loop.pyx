@@ -3,8 +3,8 @@
 How it arises: without pipelining, a turn often holds a single GET. `Server.begin_turn` and
 `Reactor.finish_turn` then cost far more than the command.
 The rule: a *full* turn calls both. A *quick* turn only keeps the clocks current, reads, runs, propagates and
-replies. A turn is full after Python has handled input or left work, after much input that has piled up
-memory, and after each return from trio.
+replies. A turn is full after Python has dispatched a command, while work is left, after much input that has
+piled up memory, and after each return from trio. A quick turn that has left effects only ends as a full one.
 Why it is safe: the loop asks when the next job is due before it sleeps, and every millisecond while it is
 busy. That job then gets a full turn. The only effect of a quick turn is the write to the AOF, which
 precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
@@ -195,7 +195,7 @@ cdef class EventLoop:
             self._asked_at_ns = UNKNOWN
         if self._input.dispatcher.has_called_python or self._input.dispatcher.may_have_left_work:
             self._input.dispatcher.has_called_python = self._input.dispatcher.may_have_left_work = False
-            self._needs_full_turn = self._needs_full_turn or self._server.has_work_for_full_turn
+            is_full = is_full or self._needs_full_turn or self._server.has_work_for_full_turn
         if not (is_full or self._needs_full_turn):
             self._finish_quick_turn()
             if self._closing and not self._needs_full_turn:
@@ -205,9 +205,10 @@ cdef class EventLoop:
         self._input.publish()
         self._reactor.finish_turn()
         self._yield_at_ns = self._asked_at_ns = UNKNOWN
+        cdef bint has_work = self._server.has_work_for_full_turn
         # A job that has just run may want to go on. One that a command has started can wait a millisecond.
-        self._wants_turn = (ran_jobs or self._server.has_work_for_full_turn) and self._server.wants_turn
-        self._needs_full_turn |= self._wants_turn or len(self._busy) > 0
+        self._wants_turn = (ran_jobs or has_work) and self._server.wants_turn
+        self._needs_full_turn |= has_work or self._wants_turn or len(self._busy) > 0
         self._needs_full_turn |= not self._reactor.allows_quick_turns
 
     cdef bint _has_piled_up(self) except -1:

@@ -68,8 +68,8 @@ cdef class NativeInput:
         self.replay_in_place = StreamInput(self.dispatcher, self._transactions, server.aof).run
         self._acknowledgments = Acknowledgments(server, self.dispatcher)
 
-    def forward_to(self, acl, forwarding, is_simple):
-        self._forwarder = Forwarder(self.dispatcher, acl, forwarding, is_simple)
+    def forward_to(self, acl, forwarding):
+        self._forwarder = Forwarder(self.dispatcher, acl, forwarding)
 
     # --- bytes -------------------------------------------------------------------------------------
 
@@ -241,10 +241,13 @@ cdef class NativeInput:
                 break
             if self._run_compiled(session, share):
                 is_over = self.dispatcher.is_share_over
-            elif (argv := _take(share)) is not None:
-                is_over = self._ask_python(session, share, argv)
-            else:
+                continue
+            stays_quick = load(session, FORWARDING) is not None and self._forwarder.allows_quick_turn(share)
+            if (argv := _take(share)) is None:
                 break
+            self.dispatcher.has_called_python = True
+            self.dispatcher.needs_full_turn |= not stays_quick
+            is_over = self._ask_python(session, share, argv)
         self.dispatcher.leave()
         return is_over
 
@@ -272,7 +275,7 @@ cdef class NativeInput:
 
     cdef bint _ask_python(self, session, Share* share, list argv) except -1:
         """Let Python run or refuse one command. Returns whether the client's share is over."""
-        self.dispatcher.needs_full_turn = share.may_have_grown = True
+        share.may_have_grown = True
         self.publish()
         share.until_ns = share.until_ns or self.dispatcher.timing.now_ns() + SHARE_NS
         self._reference.execute(session, argv)

@@ -26,7 +26,7 @@ cdef enum Strategy:
 cdef class Forwarder:
     cdef NativeDispatcher _dispatcher
     cdef Splitter _splitter
-    cdef object _acl, _is_simple, _config, _routes, _scripts
+    cdef object _acl, _is_simple, _execute_watched, _config, _gates, _routes, _scripts
     cdef list _owners
     cdef bytearray _strategies  # by `Command.index`
     cdef Buffer _arguments
@@ -36,6 +36,7 @@ cdef class Forwarder:
     cdef Command _command
 
     cdef bint forward(self, session, pipeline, Share* share) except -1
+    cdef bint allows_quick_turn(self, Share* share) except -1
     cdef int receive(self, link, Slice data) except -1
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1
     cdef bint _forward_transaction(self, pipelines.ClientPipeline client, Share* share, Share ahead) except -1

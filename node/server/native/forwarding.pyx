@@ -11,7 +11,7 @@ from shoal.node.dataset.native.slots cimport slot_of
 from shoal.node.resp.native.buffer cimport is_keyword, parse_integer, release, reserve, to_bytes
 from shoal.node.resp.native.parser cimport parse_header
 from shoal.node.server.native.attributes cimport Attribute, attribute, load, store
-from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, SCRIPT
+from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI, OTHER, REPORT, SCRIPT
 from shoal.node.server.native.dispatch cimport MAX_REQUEST_BYTES
 from shoal.node.server.native.permissions cimport Permissions
 from shoal.node.server.native.requests cimport REFUSED, arguments_of, read, trim, unread
@@ -44,10 +44,13 @@ cdef enum:
 
 @cython.final
 cdef class Forwarder:
-    def __cinit__(self, NativeDispatcher dispatcher not None, acl, forwarding, is_simple):
+    def __cinit__(self, NativeDispatcher dispatcher not None, acl, forwarding):
+        from shoal.node.server.plain import command_traits, transactions  # only a proxy loads them
         self._dispatcher = dispatcher
         self._acl = acl
-        self._is_simple = is_simple
+        self._is_simple = command_traits.is_simple
+        self._execute_watched = transactions.execute_watched
+        self._gates = forwarding.context.gates
         self._config = forwarding.context.config
         self._scripts = forwarding.scripts
         self._routes = forwarding.routes
@@ -72,6 +75,14 @@ cdef class Forwarder:
             store(session, TOTAL_COMMANDS, <Py_ssize_t>load(session, TOTAL_COMMANDS) + share.count - earlier)
         trim(&self._arguments)
         return last is not None
+
+    cdef bint allows_quick_turn(self, Share* share) except -1:
+        """Whether Python can take the next command without a full turn.
+
+        It can for commands about keys or the client. On a proxy, they touch only the client and its links.
+        """
+        command = self._dispatcher.peek(share)
+        return command is not None and command.kind not in (OTHER, REPORT) and self._gates.interceptor is None
 
     cdef int receive(self, link, Slice data) except -1:
         if pipelines.LinkPipeline.receive(<pipelines.LinkPipeline?>link, to_bytes(data)):
@@ -117,8 +128,11 @@ cdef class Forwarder:
         cdef bint may_write = False
         cdef Strategy strategy
         link = None
-        if client.watch is not None or client.only_slot >= 0:
+        watch = client.watch
+        if client.only_slot >= 0 or (watch is not None and client.requests):
             return False
+        if watch is not None:
+            common, link = watch
         while (strategy := self._read(&ahead)) != END:
             if strategy == BY_PYTHON or strategy == BEGIN:
                 return False
@@ -134,7 +148,11 @@ cdef class Forwarder:
             return False
         if self._request.argc > 1 or self._slot(client) == REFUSED:
             return False
-        _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
+        if watch is None:
+            _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
+        else:
+            self._dispatcher.has_called_python = True
+            self._execute_watched(client, _take_request(common, may_write, share, &ahead))
         return True
 
     cdef bint _send_blocking(
@@ -258,6 +276,14 @@ cdef pipelines.Request _send(
     pipelines.ClientPipeline client, link, int slot, bint may_write, Share* share, const Share* end
 ):
     """Send the commands up to `end` as one request, and go past them."""
+    cdef pipelines.Request sent = _take_request(slot, may_write, share, end)
+    pipelines.ClientPipeline.add(client, sent)
+    pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
+    return sent
+
+
+cdef pipelines.Request _take_request(int slot, bint may_write, Share* share, const Share* end):
+    """Make one request of the commands up to `end`, and go past them."""
     cdef pipelines.Request sent = pipelines.Request.__new__(pipelines.Request)
     cdef Py_ssize_t index
     if share.parsed is NULL:
@@ -268,8 +294,6 @@ cdef pipelines.Request _send(
     sent.slot = slot
     sent.may_write = may_write
     sent.count = end.count - share.count
-    pipelines.ClientPipeline.add(client, sent)
-    pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
     share[0] = end[0]
     return sent
 

@@ -152,7 +152,10 @@ class ClientPipeline:
         """The incarnations in which it has written."""
 
         self.only_slot = -1
-        """The slot of its requests if they have no keys, or -1. Other commands must not overlap them."""
+        """The slot of its requests if they have no keys, or -1. Other commands must not overlap them.
+
+        ANY_SLOT stands for a request that must run alone.
+        """
         # For the fast path of the compiled loop
         self.links: dict[object, LinkPipeline] | None = None
         """The default links, by primary. None while the fast path is disabled."""

@@ -71,7 +71,6 @@ class PlainPort:
         """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
         self.forwarding = Forwarding(context, blocked, acl.default, dispatcher.table)
         self.forwarding.follow_cluster()
-        self.is_simple = command_traits.is_simple
         self._subscribers: dict[PlainClient, Subscriber] = {}
         self._monitoring: dict[PlainClient, Monitor] = {}
         self.node_commands = NodeCommands(self.forwarding, runner)

@@ -26,6 +26,7 @@ from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, Comma
 from shoal.node.server.state.transaction import EXEC_ARITY, Transaction, condition_keys, keys_of
 
 _OK = b"+OK\r\n"
+_QUEUED = b"+QUEUED\r\n"
 _DISCARDED = b"-EXECABORT Transaction discarded because of"
 _PERMANENT = (b"OOM ", b"MISCONF ", b"NOPERM ", b"NOREPLICAS ")
 """After another code, such as LOADING, a client may send the whole transaction again."""
@@ -70,7 +71,6 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
             raise CommandError(EXEC_ARITY)
         raise CommandError("ERR EXEC without MULTI")
     session.end_transaction()
-    null = encode(NULL_ARRAY, session.resp)
     try:
         if transaction.broken:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
@@ -79,16 +79,33 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         operation.scripts = [
             each for one, line in transaction.queued for each in known.note(one.spec.name, line)
         ]
-        if client.watch is None:
-            client.start(operation)
-        elif has_changed or not _still_watches(client, *client.watch):
-            client.answer(null)
-        else:
-            operation.fallback = null
-            client.start_on(operation, [client.watch.link])
-            client.pause()  # the next command takes another link
+        _start(client, operation, has_changed=has_changed)
     finally:
         unwatch(client)
+
+
+def execute_watched(client: PlainClient, request: Request) -> None:
+    """Run a watched transaction that the compiled loop has read and checked from MULTI to EXEC."""
+    has_changed = client.session.watched_changed
+    client.session.unwatch()
+    queued = _OK + _QUEUED * (request.count - 2)
+    operation = Operation([request], lambda replies: queued + outcome_of(replies[0]))
+    _start(client, operation, has_changed=has_changed)
+    unwatch(client)
+
+
+def _start(client: PlainClient, operation: Operation, *, has_changed: bool) -> None:
+    """Send a transaction. A watched one takes the link of its watch, or gets null if that has been lost."""
+    if client.watch is None:
+        client.start(operation)
+        return
+    null = encode(NULL_ARRAY, client.session.resp)
+    if has_changed or not _still_watches(client, *client.watch):
+        client.answer(operation.merge([null]))
+    else:
+        operation.fallback = null
+        client.start_on(operation, [client.watch.link])
+        client.only_slot = ANY_SLOT  # the next command takes another link, so it has to wait
 
 
 def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:

@@ -97,14 +97,14 @@ def wait_across_a_failover(patch: MonkeyPatch) -> None:
 @episode_bug("failover", "conflict")
 def watch_on_any_link(patch: MonkeyPatch) -> None:
     """EXEC goes to the owner as if nothing were watched, once the watch's link is of no use."""
-    execute = transactions.execute
+    start = transactions._start
 
-    def forget_watch(client, entry, argv):
+    def forget_watch(client, operation, *, has_changed):
         if client.watch is not None and not transactions._still_watches(client, *client.watch):
             client.watch = None
-        execute(client, entry, argv)
+        start(client, operation, has_changed=has_changed)
 
-    patch.setattr(transactions, "execute", forget_watch)
+    patch.setattr(transactions, "_start", forget_watch)
 
 
 @episode_bug("lost-writes", "gap")

@@ -1,4 +1,4 @@
-"""The usual commands of a plain client stay in compiled code, on its entry and on their owner."""
+"""The usual commands of a plain client stay in compiled code, on its proxy and on their owner."""
 
 from __future__ import annotations
 
@@ -44,6 +44,33 @@ def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_pytho
         in_python.clear()
         assert client.pipeline(*USUAL.split(";") * 5)[:2] == ["OK", "v"]
         assert in_python == [], lines
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_watched_transaction_does_and_notices_a_change_or_a_lost_watch(in_python, database):
+    cluster = PlainCluster()
+    client = cluster.plain(database)
+    other = cluster.plain(database)
+    owner = cluster.home(database) if database else cluster.owner("n")
+    for interference, result, value in (
+        (lambda: None, [1], "1"),
+        (lambda: other("SET", "n", 5), None, "5"),
+        (lambda: cluster.fail_over(owner), None, "5"),
+        (lambda: None, [6], "6"),
+    ):
+        client("WATCH", "n")
+        interference()
+        in_python.clear()
+        assert client.pipeline("MULTI", "INCR n", "EXEC", "GET n") == ["OK", "QUEUED", result, value]
+        assert set(in_python) <= {"GET"}  # it waits for the transaction
+
+
+def test_a_subscription_does_on_the_primary(in_python):
+    client = PlainCluster(replicas=0).plain(1)
+    client("SUBSCRIBE", "news")
+    in_python.clear()
+    assert client("SUBSCRIBE", "result") == ["subscribe", "result", 2]
+    assert in_python == ["SUBSCRIBE"]  # on the proxy
 
 
 def test_in_a_whole_database_they_do_with_keys_in_several_slots(in_python):
