@@ -54,7 +54,9 @@ class Table:
         self._number_format = number_format
         self._reference = reference
         self._has_ratio = {"shoal", reference} <= set(servers)
-        columns = [PROGRAMS[name].title for name in servers] + (["Ratio"] if self._has_ratio else [])
+        columns = [PROGRAMS[name].title if name in PROGRAMS else name for name in servers]
+        if self._has_ratio:
+            columns.append("Ratio")
         print(f"\n| {title} | {' | '.join(columns)} |\n|---|{'--:|' * len(columns)}")
 
     def add(
