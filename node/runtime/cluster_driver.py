@@ -50,6 +50,7 @@ class ClusterDriver:
         """
         server = self.server
         assert server.cluster is not None
+        has_stepped = False
         for event in events:
             if self._unreachable_ids and isinstance(event, MessageReceived) and self._is_lost(event):
                 continue
@@ -59,11 +60,13 @@ class ClusterDriver:
                 server.cluster.relay(event)
             else:
                 server.cluster.step(event)
+                has_stepped = True
             if not BATCHED_EFFECTS.issuperset(map(type, server.effects[queued:])):
                 # An earlier step's TopologyChanged would show this step's view to a server in its old role.
                 server.effects.sort(key=lambda effect: isinstance(effect, TopologyChanged))
                 self._finish_turn()
-        self._finish_turn()
+        if has_stepped or server.effects:
+            self._finish_turn()
 
     def _is_lost(self, event: MessageReceived) -> bool:
         is_lost = self._sender_of(event) in self._unreachable_ids

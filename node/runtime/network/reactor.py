@@ -121,7 +121,7 @@ class Reactor:
         trio.lowlevel.add_instrument(others)
         while True:
             left = perf_counter()
-            if server.wants_turn or lingers:
+            if lingers or server.wants_turn:
                 await trio.lowlevel.checkpoint()
                 lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:

@@ -220,6 +220,15 @@ class PubSub:
         listeners = self.shard_channels.get(channel)
         return self._deliver(listeners, (b"smessage", channel, message)) if listeners else 0
 
+    def publish_all(self, messages: list[tuple[bytes, bytes]], *, sharded: bool) -> None:
+        """Deliver the messages of another node, each given as its channel and its payload."""
+        if sharded:
+            for channel, payload in messages:
+                self.publish_sharded(channel, payload)
+        else:
+            for channel, payload in messages:
+                self.publish(channel, payload)
+
     def send_held(self) -> None:
         """Send the held messages, once the command's reply is queued."""
         held, self.held = self.held, []

@@ -351,17 +351,19 @@ class ClusterMode:
             effects.append(PublishToCluster([(channel, message)], sharded))
 
     def relay(self, event: PublishToCluster | MessageReceived) -> None:
-        """A cheaper `step` for Pub/Sub. See `ClusterMachine.relay`."""
-        if self.dropped_message_type is None or not self._is_dropped(event):
-            self._context.effects += self.machine.relay(event, self._context.keyspace.steady_ms)
+        """A cheaper `step` for Pub/Sub. A message for a node without subscribers leaves no effect."""
+        if self.dropped_message_type is not None and self._is_dropped(event):
+            return
+        effects = self.machine.relay(event, self._context.keyspace.steady_ms)
+        if not (self._pubsub.has_listeners or self._pubsub.shard_channels):
+            effects = [effect for effect in effects if not isinstance(effect, DeliverPublish)]
+        self._context.effects += effects
 
     def apply(self, effect: ServerEffect) -> None:
         """Perform an effect that concerns the dataset or clients."""
         match effect:
             case DeliverPublish():
-                publish = self._pubsub.publish_sharded if effect.sharded else self._pubsub.publish
-                for channel, payload in effect.messages:
-                    publish(channel, payload)
+                self._pubsub.publish_all(effect.messages, sharded=effect.sharded)
             case PublishToCluster():
                 self.relay(effect)
             case TopologyChanged() | ClusterStateChanged():

@@ -32,6 +32,8 @@ from shoal.node.server.plain.remote_subscriptions import RemoteSubscriptions
 from shoal.node.server.state.client_state import Kind
 
 _KINDS = {kind.value + b"message": kind for kind in Kind}
+_CONFIRMATIONS = (b">3\r\n$9\r\nsubscribe\r\n", b">3\r\n$11\r\nunsubscribe\r\n")
+"""Most pushes to a client that awaits job results. They are not worth parsing."""
 _OF_ONE_DATABASE = re.compile(rb"__(?:sub)?key(?:space|event|spaceitem|spaceevent|\*)@([1-9][0-9]{0,8})__:")
 
 
@@ -208,6 +210,8 @@ class Subscriber:
 
     def _pushed(self, link: Link, data: bytes) -> None:
         """Pass a message from a primary on to the client, unless another link delivers it."""
+        if data.startswith(_CONFIRMATIONS):
+            return
         session = self._client.session
         word, name, *rest = merges.elements(data)
         kind = _KINDS.get(merges.text(word))
