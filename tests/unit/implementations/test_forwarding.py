@@ -62,7 +62,8 @@ def test_a_watched_transaction_does_and_notices_a_change_or_a_lost_watch(in_pyth
         interference()
         in_python.clear()
         assert client.pipeline("MULTI", "INCR n", "EXEC", "GET n") == ["OK", "QUEUED", result, value]
-        assert set(in_python) <= {"GET"}  # it waits for the transaction
+        assert "INCR" not in in_python
+        assert result is None or "EXEC" not in in_python  # a primary aborts a transaction in Python
 
 
 def test_a_subscription_does_on_the_primary(in_python):
