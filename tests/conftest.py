@@ -23,6 +23,11 @@ from tests.processes.launcher import forking, spawn_forked
 
 pytest_plugins = ["tests.timeouts"]
 
+# Show the compared values when an assertion fails in these support modules, as in a test file.
+pytest.register_assert_rewrite(
+    "tests.architecture.manifests",
+)
+
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.
 settings.register_profile(
     "shoal",

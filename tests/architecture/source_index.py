@@ -14,6 +14,7 @@ from tests.architecture.cython_source import code_only, definitions
 ROOT = Path(__file__).resolve().parents[2]
 PRODUCT = ("cli", "cluster", "node")
 DIRECTORIES = (*PRODUCT, "deploy", "docs", "tests")
+IMPORT = re.compile(r"^ *(?:import (\w+)[\w.]*(?: as \w+)?$|from (\w+)[\w.]* import )", re.MULTILINE)
 
 
 def files(pattern: str, directories: tuple[str, ...] = DIRECTORIES) -> list[Path]:

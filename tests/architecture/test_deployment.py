@@ -19,8 +19,7 @@ import yaml
 
 from shoal.cli.arguments import build_parser
 from shoal.node.server.config.command_line import CommandLine, parse_command_line
-from shoal.node.server.config.config import Config
-from shoal.node.server.config.config_file import ConfigReader, ConfigText, check_combinations
+from tests.architecture.manifests import config_from
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
@@ -53,13 +52,6 @@ def command_of(service: dict[str, Any], **environment: str) -> CommandLine:
     program, *arguments = shlex.split(line)
     assert program == "shoal-server"
     return parse_command_line(arguments)
-
-
-def config_from(text: str) -> Config:
-    config = Config()
-    ConfigReader(config, lambda _: []).read(ConfigText("test", text))
-    check_combinations(config)
-    return config
 
 
 @pytest.mark.parametrize(("name", "port"), (NODES | EXTRA_NODES).items())

@@ -9,7 +9,7 @@ import yaml
 
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 from shoal.node.server.config.command_line import parse_command_line
-from tests.architecture.test_deployment import config_from
+from tests.architecture.manifests import config_from, plain_port_behind
 from tests.optional import import_or_skip, needs_packages
 from tests.processes.pods import MANIFESTS, SELF_MANAGING, container_of, overlay_resources, resources
 
@@ -57,16 +57,6 @@ def test_pods_can_reach_each_other_before_they_are_ready() -> None:
     assert {port["targetPort"]: port["port"] for port in headless["ports"]} == ports
     allowed = {port["port"] for rule in spec("NetworkPolicy")["ingress"] for port in rule["ports"]}
     assert allowed == set(ports.values())
-
-
-def plain_port_behind(objects: dict, service: str) -> int:
-    """The port of the pods to which a service leads clients of port 6379. The policy must admit them."""
-    nodes, own = objects["StatefulSet", "shoal"], objects["Service", service]["spec"]
-    assert own["selector"] == nodes["spec"]["template"]["metadata"]["labels"]
-    (target,) = (port["targetPort"] for port in own["ports"] if port["port"] == 6379)
-    (number,) = (port["containerPort"] for port in container_of(nodes)["ports"] if port["name"] == target)
-    assert {"port": number} in objects["NetworkPolicy", "shoal"]["spec"]["ingress"][0]["ports"]
-    return number
 
 
 def test_the_self_managing_set_ups_lead_to_a_port_like_that_of_up_plain() -> None:

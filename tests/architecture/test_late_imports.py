@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 from importlib.util import find_spec
 
 from shoal.node.modules.search import extras
 from shoal.node.runtime.process.installation import IMPORTED_LATE
-from tests.architecture.source_index import cython_files, files
+from tests.architecture.source_index import IMPORT, cython_files, files
 
 NODE = ("cluster", "node")
-IMPORT = re.compile(r"^ *(?:import (\w+)[\w.]*(?: as \w+)?$|from (\w+)[\w.]* import )", re.MULTILINE)
 
 
 def test_every_package_that_a_node_imports_is_imported_at_its_start_or_listed() -> None:

@@ -19,8 +19,7 @@ from packaging.utils import canonicalize_name
 
 from shoal.node.modules.vector_graph import MIN_USEARCH
 from tests import check_wheel, installed
-from tests.architecture.source_index import PRODUCT, cython_files, files
-from tests.architecture.test_late_imports import IMPORT
+from tests.architecture.source_index import IMPORT, PRODUCT, cython_files, files
 
 ROOT = Path(__file__).resolve().parents[2]
 UNLINKED = ("src/shoal/support", "src/shoal/type_kit")
