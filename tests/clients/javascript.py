@@ -12,12 +12,18 @@ import threading
 from contextlib import ExitStack
 from typing import IO
 
-from tests.clients.packages import HERE
+import pytest
+
+from tests.clients.packages import HERE, needs_javascript_client
 from tests.clients.slots import elsewhere, halfway
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import Node
 
 MOVES = {"elsewhere": elsewhere, "halfway": halfway}
+SCRIPTS = [
+    pytest.param("ioredis.mjs", id="ioredis", marks=needs_javascript_client("ioredis")),
+    pytest.param("node_redis.mjs", id="node-redis", marks=needs_javascript_client("redis")),
+]
 
 
 def passed_scenarios(script: str, mode: str, nodes: list[Node], primaries: list[Node]) -> list[str]:

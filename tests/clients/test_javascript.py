@@ -4,15 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.clients.javascript import passed_scenarios
-from tests.clients.packages import needs_javascript_client
+from tests.clients.javascript import SCRIPTS, passed_scenarios
 from tests.processes.nodes import Node
 
 pytestmark = pytest.mark.processes
-SCRIPTS = [
-    pytest.param("ioredis.mjs", id="ioredis", marks=needs_javascript_client("ioredis")),
-    pytest.param("node_redis.mjs", id="node-redis", marks=needs_javascript_client("redis")),
-]
 
 
 @pytest.mark.parametrize("script", SCRIPTS)

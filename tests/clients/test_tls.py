@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 
 from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
-from tests.clients.javascript import passed_scenarios
+from tests.clients.javascript import SCRIPTS, passed_scenarios
 from tests.clients.slots import EVERY_NODE_KEYS, elsewhere, halfway
-from tests.clients.test_javascript import SCRIPTS
 from tests.optional import import_or_skip
 from tests.ports import HOST
 from tests.processes.launcher import SHOAL
