@@ -18,13 +18,7 @@ from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, Watermark, floor_at, parse_record
 from shoal.cluster.state.spec import Spec
-from shoal.cluster.state.voter_list import FIRST_LIST, VoterList
-
-A, B = "a" * 40, "b" * 40
-TERM, BOTH = Term(2, A), frozenset({A, B})
-KEEPERS = [FIRST_LIST, VoterList(TERM, 1, (frozenset(), BOTH)), VoterList(TERM, 2, (BOTH,))]
-"""Only one list has a given version."""
-RECORD = Record({A: ShardEntry(TERM, (TERM, 17), BOTH)}, (Move(5, 4, B, 0b1101),), 6, KEEPERS[2], TERM)
+from tests.cluster.state.sample_record import KEEPERS, RECORD, TERM, A, B
 
 ids, numbers = st.sampled_from([A, B]), st.integers(1, 2)  # few values, so that ties are common
 terms = st.builds(Term, numbers, ids)
