@@ -26,6 +26,7 @@ pytest_plugins = ["tests.timeouts"]
 # Show the compared values when an assertion fails in these support modules, as in a test file.
 pytest.register_assert_rewrite(
     "tests.architecture.manifests",
+    "tests.differential.event_listener",
 )
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.

@@ -14,6 +14,8 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.node.server.cluster_wiring import join_cluster
 from tests.differential import plain_mode
 from tests.differential.executor import real_redis
+from tests.differential.families.all_types import FAMILIES
+from tests.differential.families.sorting import ELEMENTS, LIMIT, NUMBERS, ORDER
 from tests.differential.grammar import (
     ODD_NUMBERS,
     Part,
@@ -25,8 +27,6 @@ from tests.differential.grammar import (
     pick,
     several,
 )
-from tests.differential.test_all_types import FAMILIES
-from tests.differential.test_sorting import ELEMENTS, LIMIT, NUMBERS, ORDER
 from tests.differential.twin import Ours, Twin, now_ms, run_any
 from tests.peers import REDIS88_SERVER, needs
 from tests.ports import free_port

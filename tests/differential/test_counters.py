@@ -10,8 +10,8 @@ import pytest
 
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer, real_redis
+from tests.differential.families.all_types import FAMILIES
 from tests.differential.grammar import Part, read_commands
-from tests.differential.test_all_types import FAMILIES
 from tests.differential.twin import BATCH_BYTES, Client, Theirs, Twin, encoded, our_client
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS88_SERVER, VALKEY8_SERVER, needs

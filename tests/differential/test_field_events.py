@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tests.differential.test_keyspace_events import Listener
+from tests.differential.event_listener import Listener
 from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.differential.both_servers import Both
 from tests.differential.executor import RealServer
-from tests.differential.test_scripts import Both
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, needs
 
 pytestmark = needs(REDIS88_SERVER)

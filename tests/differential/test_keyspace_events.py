@@ -2,28 +2,23 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Iterator
 
-import hiredis
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from shoal.node.resp.writer import encode_command
+from tests.differential.event_listener import Event, Listener
 from tests.differential.executor import LocalServer, RealServer
+from tests.differential.families.lists import SIDES
+from tests.differential.families.newer_strings import MSETEX_COMMANDS, VALKEY_COMMANDS
+from tests.differential.families.sorted_sets import AGGREGATE, PAIRS, TWO_KEYS
+from tests.differential.families.streams import ENTRIES, GROUP_COMMANDS
 from tests.differential.grammar import KEYS, Part, any_case, concat, drawn, integers, pick, several
-from tests.differential.test_lists import SIDES
-from tests.differential.test_newer_strings import MSETEX_COMMANDS, VALKEY_COMMANDS
-from tests.differential.test_sorted_sets import AGGREGATE, PAIRS, TWO_KEYS
-from tests.differential.test_streams import ENTRIES, GROUP_COMMANDS
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.unit.dataset.observing import observe
 
 pytestmark = needs(REDIS88_SERVER, VALKEY9_SERVER)
-
-Event = tuple[bytes, bytes]
-"""The event's name and the key."""
 
 MEMBERS = pick("a", "b", "c")
 SMALL = integers(-2, 2)
@@ -59,37 +54,6 @@ EVENT_COMMANDS: list[
     concat(any_case("ZUNIONSTORE", "ZINTERSTORE"), KEYS, TWO_KEYS, several(AGGREGATE, 1)),
     concat("ZDIFFSTORE", KEYS, TWO_KEYS),
 ]
-
-
-class Listener:
-    """A second connection to a real server, subscribed to its keyspace events."""
-
-    def __init__(self, server: RealServer, pattern: bytes = b"__keyevent@0__:*") -> None:
-        self.server = server
-        self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(10)
-        self.socket.connect(server.socket.getpeername())
-        self.parser = hiredis.Reader()
-        self.socket.sendall(encode_command([b"PSUBSCRIBE", pattern]))
-        self.socket.sendall(encode_command([b"SUBSCRIBE", b"end"]))
-        assert [self._next()[0], self._next()[0]] == [b"psubscribe", b"subscribe"]
-
-    def events(self) -> list[Event]:
-        return [(channel.partition(b":")[2], key) for channel, key in self.messages()]
-
-    def messages(self) -> list[tuple[bytes, bytes]]:
-        """The channels and texts since the last call. A marker message shows where they end."""
-        self.server.run("PUBLISH", "end", "")
-        found: list[Event] = []
-        while (message := self._next())[0] == b"pmessage":
-            found.append((message[2], message[3]))
-        return found
-
-    def _next(self) -> list[bytes]:
-        while (message := self.parser.gets()) is False:
-            self.parser.feed(self.socket.recv(1 << 16))
-        assert isinstance(message, list)
-        return message
 
 
 @pytest.fixture(scope="module")

@@ -11,8 +11,8 @@ from random import Random
 import pytest
 
 from tests.differential.executor import real_redis
+from tests.differential.families.all_types import FAMILIES
 from tests.differential.grammar import Command, Part, read_commands
-from tests.differential.test_all_types import FAMILIES
 from tests.differential.twin import BATCH_BYTES, Client, Theirs, encoded, our_client
 from tests.differential.typed_replies import parse_all
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs

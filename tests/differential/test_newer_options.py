@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.differential.both_servers import Both
 from tests.differential.executor import RealServer
-from tests.differential.test_scripts import Both
 from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
 from tests.unit.server.scripting.test_script_cache import evict

@@ -18,8 +18,8 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer, real_redis
+from tests.differential.families.all_types import FAMILIES
 from tests.differential.grammar import KEYS, Command, Part, concat, pick, read_commands, several
-from tests.differential.test_all_types import FAMILIES
 from tests.differential.twin import BATCH_BYTES, Theirs, compare_replies, encoded
 from tests.differential.typed_replies import parse_all
 from tests.peers import REDIS88_SERVER, needs

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from tests.differential.both_servers import Both
 from tests.differential.executor import RealServer
 from tests.differential.lua_values import LuaValue, literal, numbers, strings, values
-from tests.differential.test_scripts import Both
 from tests.peers import REDIS88_SERVER, needs
 
 pytestmark = needs(REDIS88_SERVER)

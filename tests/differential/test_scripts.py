@@ -9,8 +9,9 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from tests.differential import plain_mode, scripts
+from tests.differential.both_servers import Both
 from tests.differential.executor import RealServer, real_redis
-from tests.differential.twin import END, Theirs, our_client
+from tests.differential.twin import END, Theirs
 from tests.peers import REDIS88_SERVER, VALKEY8_SERVER, needs
 from tests.unit.server.client import Client
 
@@ -20,24 +21,6 @@ TABLES = {
     name: scripts.lines(getattr(scripts, name))
     for name in ("BASICS", "COMMANDS", "ERRORS", "LIBRARY", "LIBRARIES")
 }
-
-
-class Both:
-    """Sends each command to Shoal and to a real server."""
-
-    def __init__(self, real: RealServer, resp: int) -> None:
-        self.mine, self._theirs = our_client(), Theirs(real)
-        for args in (("FLUSHALL",), ("HELLO", str(resp))):
-            self.ask(*args)
-
-    def ask(self, *args: str) -> tuple[bytes, bytes]:
-        """Return Shoal's raw reply and the real server's."""
-        return self.ask_bytes(*[arg.encode() for arg in args])
-
-    def ask_bytes(self, *args: bytes) -> tuple[bytes, bytes]:
-        """Like `ask`, with binary arguments."""
-        command = encode_command(list(args))
-        return self.mine.ask(command), self._theirs.ask(command)
 
 
 def _raw(client: Client, command: bytes) -> bytes:

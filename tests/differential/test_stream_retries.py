@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.differential import test_newer_streams as streams
+from tests.differential.families import newer_streams as streams
+from tests.differential.families.newer_streams import ANY_KEYS, KEYS, commands
+from tests.differential.families.streams import CONSUMERS, GROUPS, IDS, compare_streams
 from tests.differential.grammar import INTEGERS, Part, any_case, concat, integers, one_of, pick, several
-from tests.differential.test_newer_streams import ANY_KEYS, KEYS, commands
-from tests.differential.test_streams import CONSUMERS, GROUPS, IDS, compare_streams
 from tests.peers import REDIS88_SERVER, needs
 
 pytestmark = needs(REDIS88_SERVER)

@@ -17,16 +17,16 @@ import pytest
 
 from shoal.node.commands.hash.options import LATEST_MS
 from tests import peers
-from tests.differential import test_newer_streams as streams
 from tests.differential.comparison import READERS, ask
 from tests.differential.executor import RealServer
+from tests.differential.families import newer_streams as streams
+from tests.differential.families.field_expiry import FIELD_EXPIRY
+from tests.differential.families.hashes import HASH_COMMANDS
+from tests.differential.families.lists import LIST_COMMANDS
+from tests.differential.families.newer_strings import REDIS_COMMANDS, VALKEY_COMMANDS
+from tests.differential.families.sets import SET_COMMANDS
+from tests.differential.families.sorted_sets import CHANGES
 from tests.differential.grammar import BYTES_PER_COMMAND, KEYS, Part, concat, integers, pick, read_commands
-from tests.differential.test_field_expiry import FIELD_EXPIRY
-from tests.differential.test_hashes import HASH_COMMANDS
-from tests.differential.test_lists import LIST_COMMANDS
-from tests.differential.test_newer_strings import REDIS_COMMANDS, VALKEY_COMMANDS
-from tests.differential.test_sets import SET_COMMANDS
-from tests.differential.test_sorted_sets import CHANGES
 from tests.differential.twin import Theirs, encoded
 from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, pairs
 from tests.processes.nodes import HOST, Node, running_node, wait_until

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 
 from tests.differential.comparison import Command, dump
 from tests.differential.executor import LocalServer, real_redis
+from tests.differential.families.keys import KEY_COMMANDS
+from tests.differential.families.newer_strings import VALKEY_COMMANDS
+from tests.differential.families.strings import STRING_COMMANDS
 from tests.differential.grammar import KEYS, Part, any_case, concat, drawn, integers, several
-from tests.differential.test_keys import KEY_COMMANDS
-from tests.differential.test_newer_strings import VALKEY_COMMANDS
-from tests.differential.test_strings import STRING_COMMANDS
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, needs
 
 NOW = 1_700_000_000_000
