@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 from tests.patience import DEADLINE_SECONDS
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 
 def run_python(directory: Path, *arguments: str, status: int = 0) -> str:
@@ -27,3 +30,9 @@ def run_python(directory: Path, *arguments: str, status: int = 0) -> str:
 def run_pytest(directory: Path, *arguments: str, status: int = 0) -> str:
     """Load Shoal's plugin through its entry point, and others only if `arguments` name them."""
     return run_python(directory, "-m", "pytest", "-p", "shoal", *arguments, status=status)
+
+
+def extract(page: str, directory: Path) -> None:
+    """Save each code block that starts with the name of a file."""
+    for name, source in re.findall(r"```\w+\n# (\S+)\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
+        (directory / name).write_text(source)

@@ -9,18 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.embedded.projects import run_pytest, run_python
+from tests.embedded.projects import extract, run_pytest, run_python
 from tests.optional import require
 
 pytestmark = pytest.mark.processes
-
-DOCS = Path(__file__).resolve().parents[2] / "docs"
-
-
-def extract(page: str, directory: Path) -> None:
-    """Save each code block that starts with the name of a file."""
-    for name, source in re.findall(r"```\w+\n# (\S+)\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
-        (directory / name).write_text(source)
 
 
 def test_a_failover_takes_five_lines(tmp_path: Path) -> None:

@@ -11,8 +11,7 @@ import pytest
 
 from tests.cli.runs import Place
 from tests.cli.transcripts import commands, matches
-from tests.embedded.projects import run_pytest
-from tests.embedded.test_documented_examples import DOCS, extract
+from tests.embedded.projects import DOCS, extract, run_pytest
 from tests.ports import free_ports
 from tests.processes.nodes import wait_until
 

@@ -11,8 +11,7 @@ import pytest
 from shoal.node.modules.search.aggregation import cursors
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
-from tests.embedded.projects import run_pytest
-from tests.embedded.test_documented_examples import extract
+from tests.embedded.projects import extract, run_pytest
 from tests.modules.search.support import Searcher, blob
 from tests.modules.search.test_aggregation import use_small_steps
 from tests.unit.server.client import World

@@ -6,8 +6,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from tests.embedded.projects import run_pytest
-from tests.embedded.test_documented_examples import extract
+from tests.embedded.projects import extract, run_pytest
 from tests.modules.harness import run_example
 
 
