@@ -9,20 +9,16 @@ from random import Random
 
 import pytest
 
-from shoal.node.modules.search import aggregating
 from shoal.node.modules.search.aggregation import (
-    batches,
     cursors,
     functions,
-    grouping,
     output,
-    reducers,
-    sorting,
 )
-from shoal.node.modules.search.rows import paging, reading, row_replies
+from shoal.node.modules.search.rows import reading
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.jobs import stepping
+from tests.modules.search.small_steps import use_small_steps
 from tests.unit.garbage import cyclic_garbage
 from tests.unit.server.client import World, fields
 
@@ -84,23 +80,6 @@ class Shop:
 def rows_of(reply):
     assert isinstance(reply, list), reply
     return [dict(zip(row[::2], row[1::2], strict=True)) for row in reply[1:]]
-
-
-def use_small_steps(monkeypatch, rows=16):
-    """A few hundred documents then take every path that a million do."""
-    for module in (batches, reading, aggregating, grouping):
-        monkeypatch.setattr(module, "MAX_ROWS", rows)
-    for module in (grouping, reducers):
-        monkeypatch.setattr(module, "MAX_TABLE_SIZE", 7)
-    for module in (output, paging):
-        monkeypatch.setattr(module, "PART_BYTES", 200)
-    for module in (output, row_replies):
-        monkeypatch.setattr(module, "MAX_BYTES_AT_ONCE", 600)
-    monkeypatch.setattr("shoal.node.modules.search.rows.loading.MIN_CODED", 2)
-    monkeypatch.setattr(output, "_ITEMS_AT_ONCE", 8)
-    monkeypatch.setattr(sorting, "_SAMPLES_PER_BUCKET", 4)
-    monkeypatch.setattr(aggregating, "STEP_UNITS", 1)
-    monkeypatch.setattr(stepping, "MAX_STEPS_PER_SLICE", 1)
 
 
 @pytest.fixture

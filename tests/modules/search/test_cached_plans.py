@@ -9,7 +9,7 @@ import pytest
 from shoal.node.modules.search import aggregate_plan
 from tests.differential.twin import Ours
 from tests.modules.harness import Pair, ask, replies
-from tests.modules.search.test_differential import same_values
+from tests.modules.search.comparison import same_values
 
 SHAPES = [
     "FT.AGGREGATE shop $w GROUPBY 1 @brand REDUCE SUM 1 @price AS sum SORTBY 2 @sum ASC",

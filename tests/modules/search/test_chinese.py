@@ -8,9 +8,8 @@ import pytest
 
 from shoal.node.modules.search import extras
 from tests.modules.harness import check_files_and_replica
+from tests.modules.search.comparison import check, commands, same_values
 from tests.modules.search.support import Searcher
-from tests.modules.search.test_differential import commands, same_values
-from tests.modules.search.test_expansion import check
 from tests.optional import needs_packages
 
 CREATE = "FT.CREATE i LANGUAGE chinese SCHEMA t TEXT"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from random import Random
 
 import pytest
 
 from tests.modules.harness import Pair, ask, check_files_and_replica, replies
+from tests.modules.search.comparison import VECTOR, commands, same_values
 from tests.modules.search.generated import create_command, make_document, make_query, write_commands
 from tests.modules.search.support import blob
 
@@ -18,43 +18,6 @@ pytestmark = pytest.mark.peers
 QUERIES = int(os.environ.get("SHOAL_SEARCH_QUERIES", 2000))
 BATCH = 250
 ORIGIN = ("PARAMS", 2, "q", blob(0, 0))
-VECTOR = "VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC"
-
-
-def plain(reply):
-    """Drop what clients do not tell apart: simple and bulk strings, and the form of a number."""
-    kind, content = reply
-    if isinstance(content, list):
-        return [plain(each) for each in content]
-    if kind == b"-" or content is None:
-        return reply if content else None
-    try:
-        return f"{float(content):.5g}"
-    except ValueError:
-        return content
-
-
-def same_values(command, ours, theirs):
-    ours, theirs = plain(ours), plain(theirs)
-    if command[0] == b"FT.INFO" and isinstance(ours, list):
-        return ours[:10] == theirs[:10]  # up to num_docs
-    return by_name(ours) == by_name(theirs)
-
-
-def by_name(reply, is_nested=False):
-    """The order of a document's fields means nothing."""
-    if not isinstance(reply, list):
-        return reply
-    if is_nested and len(reply) % 2 == 0 and all(isinstance(name, bytes) for name in reply[::2]):
-        return {name: by_name(value, True) for name, value in zip(reply[::2], reply[1::2], strict=True)}
-    return [by_name(each, True) for each in reply]
-
-
-def commands(text):
-    lines = [shlex.split(line) for line in text.strip().splitlines()]
-    return [
-        [blob(*map(float, w[2:].split(","))) if w.startswith("v:") else w for w in line] for line in lines
-    ]
 
 
 ORACLE_FAULTS = re.compile(

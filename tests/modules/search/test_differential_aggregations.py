@@ -11,8 +11,8 @@ from random import Random
 import pytest
 
 from tests.modules.harness import Pair
+from tests.modules.search.comparison import VECTOR, by_name, plain
 from tests.modules.search.support import blob
-from tests.modules.search.test_differential import VECTOR, by_name, plain
 
 pytestmark = pytest.mark.peers
 

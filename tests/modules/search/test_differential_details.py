@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.modules.harness import Pair
+from tests.modules.search.comparison import VECTOR, commands, plain
 from tests.modules.search.support import Searcher
-from tests.modules.search.test_differential import VECTOR, commands, plain
 
 pytestmark = pytest.mark.peers
 

@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 
 from tests.modules.harness import Pair
-from tests.modules.search.test_differential import commands, same_values
+from tests.modules.search.comparison import commands, same_values
 
 pytestmark = pytest.mark.peers
 

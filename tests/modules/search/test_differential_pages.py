@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from tests.modules.harness import Pair, check_files_and_replica
-from tests.modules.search.test_differential import plain, same_values
-from tests.modules.search.test_pages import distance
+from tests.modules.search.comparison import plain, same_values
+from tests.modules.search.edit_distance import distance
 
 pytestmark = pytest.mark.peers
 

@@ -8,26 +8,12 @@ import pytest
 
 from shoal.node.modules.search.cluster import synonyms
 from shoal.node.modules.search.query import steps
-from tests.modules.harness import Pair, check_files_and_replica
+from tests.modules.harness import check_files_and_replica
+from tests.modules.search.comparison import VECTOR, agrees, check, commands
 from tests.modules.search.support import Searcher, blob
-from tests.modules.search.test_differential import VECTOR, commands, plain, same_values
 
 WORDS = ["jon", "john", "joan", "smith", "smyth", "boy", "kid", "child", "tea", "team", "tee", "teas"]
 WORDS += ["phone", "fone", "müller", "miller"]
-
-
-def agrees(command, ours, theirs):
-    if command[0] == b"FT.SYNDUMP" and ours[0] == theirs[0] != b"-":
-        ours, theirs = (dict(zip(each[::2], each[1::2], strict=True)) for each in map(plain, (ours, theirs)))
-        return ours == theirs
-    return same_values(command, ours, theirs)
-
-
-def check(oracle, protocol, batch):
-    pair = Pair(oracle, agrees)
-    pair.reset(protocol)
-    found = pair.first_difference(batch)
-    assert found is None, f"{batch[found[0]]}\n{found[1]}"
 
 
 @pytest.mark.peers

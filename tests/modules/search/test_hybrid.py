@@ -12,8 +12,8 @@ from shoal.node.modules.search.aggregation import cursors
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from tests.embedded.projects import extract, run_pytest
+from tests.modules.search.small_steps import use_small_steps
 from tests.modules.search.support import Searcher, blob
-from tests.modules.search.test_aggregation import use_small_steps
 from tests.unit.server.client import World
 
 pytestmark = pytest.mark.filterwarnings("error")

@@ -6,8 +6,8 @@ import pytest
 
 from shoal.type_kit.nodes import rest_of
 from tests.modules.harness import Pair
+from tests.modules.search.comparison import same_values
 from tests.modules.search.support import Searcher
-from tests.modules.search.test_differential import same_values
 
 CREATE = "FT.CREATE i PREFIX 1 d: SCHEMA t TEXT n NUMERIC"
 CONDITIONS = "@n>2", "@n!=1", '@t=="tea"', "!exists(@n)||@n<3", '@n==1||@t!="x"', "@x==1", "0"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from functools import cache
 from random import Random
 
 import pytest
@@ -12,6 +11,7 @@ from shoal.node.modules.search.spelling import commands
 from shoal.type_kit import check_type
 from shoal.type_kit.nodes import rest_of
 from tests.modules.harness import run_example
+from tests.modules.search.edit_distance import distance
 from tests.modules.search.support import Searcher, blob
 
 
@@ -102,13 +102,6 @@ def test_the_best_suggestions_are_those_of_a_scan_and_the_older_wins(node):
             found.sort(key=lambda each: round(-model[each] / math.sqrt(1 + len(each) - len(prefix)), 6))
             assert node("FT.SUGGET", "s", prefix) == [each.encode() for each in found[:5]]
             node.check()
-
-
-@cache
-def distance(a, b):
-    if not a or not b:
-        return len(a + b)
-    return min(distance(a[1:], b) + 1, distance(a, b[1:]) + 1, distance(a[1:], b[1:]) + (a[0] != b[0]))
 
 
 @pytest.mark.slow

@@ -8,15 +8,8 @@ from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.persistence.module_encoding import encode_id
 from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of
-from tests.modules.search.support import Searcher, blob
-
-SCHEMA = "SCHEMA t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
-NEAREST = ("*=>[KNN 2 @v $q AS d]", "PARAMS", 2, "q", blob(0), "SORTBY", "d")
-
-
-def fill(node, numbers):
-    for n in numbers:
-        node("HSET", f"d:{n}", "t", f"tea number{n}", "g", f"g{n % 3}", "n", n, "v", blob(n), "extra", n % 2)
+from tests.modules.search.sample_index import NEAREST, SCHEMA, fill
+from tests.modules.search.support import Searcher
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ import pytest
 from shoal.node.modules.search.declarations import OPTIONS
 from shoal.node.server.config.loadmodule import module_options
 from tests.modules.harness import Pair, ask, run_example
+from tests.modules.search.comparison import same_values
 from tests.modules.search.generated import create_command, make_document, make_query, write_commands
+from tests.modules.search.sample_index import NEAREST, SCHEMA, fill
 from tests.modules.search.support import Searcher, blob
-from tests.modules.search.test_differential import same_values
-from tests.modules.search.test_together import NEAREST, SCHEMA, fill
 from tests.optional import needs_packages
 
 

@@ -12,7 +12,7 @@ from shoal.node.modules.search.cluster.queries import version_words
 from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.jobs.stepping import Stepping
-from tests.modules.search.test_aggregation import use_small_steps
+from tests.modules.search.small_steps import use_small_steps
 from tests.sim.durable.test_durable import cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.shard_queries.test_queries import open_slot
