@@ -27,6 +27,7 @@ pytest_plugins = ["tests.timeouts"]
 pytest.register_assert_rewrite(
     "tests.architecture.manifests",
     "tests.differential.event_listener",
+    "tests.observing.tools",
 )
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.

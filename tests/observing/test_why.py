@@ -12,7 +12,7 @@ from shoal import Cluster
 from shoal.cli.local.selection import select_to_connect
 from shoal.cli.supervisor.ports import reserve_port
 from tests.cli.conftest import shoal, shoal_process
-from tests.observing.tools import PATIENT
+from tests.observing.tools import PATIENT, expect
 from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, needs
 from tests.processes.launcher import SHOAL
@@ -36,20 +36,6 @@ BOTH = pytest.mark.parametrize(
         pytest.param((str(REDIS7_SERVER),), id="redis", marks=needs(REDIS7_SERVER)),
     ],
 )
-
-
-def expect(causes: list[str], *arguments: object) -> str:
-    """Wait until exactly these causes are named, and return the explanation."""
-    for _ in attempts():
-        outcome = shoal("why", *arguments, "--json")
-        findings = outcome.document.get("findings")
-        if findings is not None and [finding["cause"] for finding in findings] == causes:
-            assert outcome.status == bool(causes)
-            lines = [
-                text for each in findings for text in (each["summary"], *each["evidence"], each["advice"])
-            ]
-            return "\n".join([*outcome.document["facts"], *lines])
-    raise AssertionError(findings or outcome)
 
 
 @pytest.fixture

@@ -14,8 +14,9 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from shoal import Cluster
-from tests.cli.conftest import shoal_command
+from tests.cli.conftest import shoal, shoal_command
 from tests.optional import import_or_skip
+from tests.patience import attempts
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -84,3 +85,17 @@ def skewed_load(cluster: Cluster, hot_key: str) -> Iterator[None]:
     finally:
         done.set()
         thread.join()
+
+
+def expect(causes: list[str], *arguments: object) -> str:
+    """Wait until exactly these causes are named, and return the explanation."""
+    for _ in attempts():
+        outcome = shoal("why", *arguments, "--json")
+        findings = outcome.document.get("findings")
+        if findings is not None and [finding["cause"] for finding in findings] == causes:
+            assert outcome.status == bool(causes)
+            lines = [
+                text for each in findings for text in (each["summary"], *each["evidence"], each["advice"])
+            ]
+            return "\n".join([*outcome.document["facts"], *lines])
+    raise AssertionError(findings or outcome)

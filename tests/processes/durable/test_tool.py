@@ -6,7 +6,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from tests.cli.conftest import shoal, shoal_process
-from tests.observing.test_why import expect
+from tests.observing.tools import expect
 from tests.peers import REDIS7_CLI, needs
 from tests.ports import HOST, free_ports
 from tests.processes.durable.shards import CLUSTER, DURABLE, create, succeeds
