@@ -28,6 +28,7 @@ pytest.register_assert_rewrite(
     "tests.architecture.manifests",
     "tests.differential.event_listener",
     "tests.observing.tools",
+    "tests.processes.server.startup",
 )
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.

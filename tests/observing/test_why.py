@@ -17,7 +17,7 @@ from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, needs
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import ask, form_cluster, running_cluster, running_node, running_nodes
-from tests.processes.persistence.test_full_disk import fill_disk, on_small_disk
+from tests.processes.persistence.full_disks import fill_disk, on_small_disk
 
 pytestmark = pytest.mark.processes
 

@@ -13,7 +13,8 @@ from tests.clients.packages import HERE, needs_javascript_client
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import EXPORTER, needs
 from tests.ports import HOST, free_port
-from tests.processes.operations.test_metrics import get, serving
+from tests.processes.metrics import get
+from tests.processes.operations.monitoring_tools import serving
 
 pytestmark = pytest.mark.processes
 

@@ -12,7 +12,8 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from tests import peers
-from tests.processes.compatibility.test_interoperability import (
+from tests.processes.compatibility.servers import PROGRAMS, REAL
+from tests.processes.compatibility.transfers import (
     catch_up,
     follow,
     restart_from_files,
@@ -21,7 +22,6 @@ from tests.processes.compatibility.test_interoperability import (
     two_nodes,
     wait_for_log,
 )
-from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
 from tests.processes.nodes import HOST, Node, form_cluster, running_node, running_nodes, wait_until
 
 pytestmark = [pytest.mark.processes, peers.needs(*REAL.values())]

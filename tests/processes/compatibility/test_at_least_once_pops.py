@@ -11,7 +11,7 @@ import pytest
 
 from shoal.node.runtime.network.delivery import has_undelivered_output
 from tests import peers
-from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL
+from tests.processes.compatibility.servers import PROGRAMS, REAL
 from tests.processes.nodes import HOST, Node, running_node, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]

@@ -6,9 +6,8 @@ so both the base and the stream carry every type.
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -28,8 +27,18 @@ from tests.differential.families.sets import SET_COMMANDS
 from tests.differential.families.sorted_sets import CHANGES
 from tests.differential.grammar import BYTES_PER_COMMAND, KEYS, Part, concat, integers, pick, read_commands
 from tests.differential.twin import Theirs, encoded
-from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, pairs
-from tests.processes.nodes import HOST, Node, running_node, wait_until
+from tests.processes.compatibility.servers import PROGRAMS, REAL, pairs
+from tests.processes.compatibility.transfers import (
+    OPTIONS,
+    catch_up,
+    follow,
+    restart_from_files,
+    rewrite,
+    run,
+    two_nodes,
+    wait_for_log,
+)
+from tests.processes.nodes import HOST, Node, running_node
 
 pytestmark = [pytest.mark.processes, peers.needs(*REAL.values())]
 
@@ -54,23 +63,6 @@ FIELD_FORMATS = {
 }
 """The servers that have hash fields with a TTL, and how they store them."""
 PAIRS = [*(("shoal", name) for name in PROGRAMS), *((name, "shoal") for name in REAL)]
-OPTIONS = ("--appendonly", "yes", "--appendfsync", "no", "--enable-debug-command", "yes")
-
-
-@contextmanager
-def two_nodes(directory: Path, first: str, second: str) -> Iterator[list[Node]]:
-    with ExitStack() as stack:
-        yield [
-            stack.enter_context(running_node(directory / str(place), *OPTIONS, command=PROGRAMS[name]))
-            for place, name in enumerate((first, second))
-        ]
-
-
-def run(node: Node, *lines: str) -> None:
-    """Run commands on one connection; none may fail."""
-    with closing(RealServer((HOST, node.port))) as connection:
-        for line in lines:
-            assert connection.run(*line.split()).kind != b"-", line
 
 
 def is_portable(command: tuple[bytes, ...]) -> bool:
@@ -141,43 +133,6 @@ DANGLING = b"pending entries that are deleted"
 def not_sent_by(name: str) -> tuple[bytes, ...]:
     """Real servers do not propagate consumers that got nothing, and Redis 7.0 no count of entries read."""
     return {"shoal": (), "redis 7.0": (b"consumers", b"entries-read")}.get(name, (b"consumers",))
-
-
-def catch_up(replica: Node, primary: Node) -> None:
-    def has_everything() -> bool:
-        here, there = replica.info("replication"), primary.info("replication")
-        return (
-            here["master_link_status"] == "up" and here["master_repl_offset"] == there["master_repl_offset"]
-        )
-
-    wait_until(has_everything, "the replica has caught up")
-
-
-def follow(replica: Node, primary: Node) -> None:
-    replica.ask("REPLICAOF", HOST, primary.port)
-    catch_up(replica, primary)
-    wait_for_rewrite(replica)
-
-
-def wait_for_rewrite(node: Node) -> None:
-    done = {"aof_rewrite_in_progress": "0", "aof_rewrite_scheduled": "0"}
-    wait_until(lambda: done.items() <= node.info("persistence").items(), "the rewrite is done")
-
-
-def wait_for_log(node: Node, text: str, times: int = 1) -> None:
-    wait_until(lambda: node.log.count(text) >= times, f"the log has {text!r}")
-
-
-def rewrite(node: Node, preamble: str) -> None:
-    run(node, f"CONFIG SET aof-use-rdb-preamble {preamble}", "BGREWRITEAOF")
-    wait_for_rewrite(node)
-
-
-def restart_from_files(reader: Node, writer: Node) -> None:
-    reader.end()
-    shutil.rmtree(reader.directory / "appendonlydir")
-    shutil.copytree(writer.directory / "appendonlydir", reader.directory / "appendonlydir")
-    reader.start()
 
 
 @pytest.mark.parametrize(("writer", "reader"), PAIRS)

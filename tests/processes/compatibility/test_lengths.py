@@ -13,7 +13,7 @@ import pytest
 
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import needs
-from tests.processes.compatibility.test_round_trips import PROGRAMS, REAL, Server
+from tests.processes.compatibility.servers import PROGRAMS, REAL, Server
 from tests.processes.nodes import HOST, running_node, wait_until
 
 pytestmark = [pytest.mark.processes, needs(*REAL.values())]

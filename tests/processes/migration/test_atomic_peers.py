@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import product
-from pathlib import Path
 
 import pytest
 
@@ -17,30 +14,13 @@ from tests.certificates import TLS_CLUSTER, Authority, tls_nodes
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, VALKEY9_CLI, VALKEY9_SERVER, needs
 from tests.processes import mixed_cluster as mixed
 from tests.processes.migration.atomic import finish, migrations, pipeline, start
+from tests.processes.migration.peer_clusters import REDIS7, REDIS88, VALKEY, cluster_of, join
 from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, Node, running_node, wait_until
-from tests.sim.migration.workload import sample_data, stream_with_large_groups
+from tests.sim.migration.workload import stream_with_large_groups
 from tests.sim.nodes.cluster import tag_of
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS88_SERVER, VALKEY9_CLI, VALKEY9_SERVER)]
-
-VALKEY, REDIS7, REDIS88 = (str(VALKEY9_SERVER),), (str(REDIS7_SERVER),), (str(REDIS88_SERVER),)
 TAG = tag_of(0)
-
-
-def join(nodes: list[Node], primaries: int) -> None:
-    mixed.share_slots(nodes[:primaries])
-    mixed.introduce(nodes)
-    for primary, replica in zip(nodes, nodes[primaries:], strict=False):
-        mixed.replicate(replica, primary)
-    wait_until(lambda: all(map(mixed.is_healthy, nodes)), "the cluster serves")
-
-
-@contextmanager
-def cluster_of(directory: Path, primaries: list, replicas: list, *directives: str) -> Iterator[list[Node]]:
-    with mixed.started(directory, primaries + replicas, *directives) as nodes:
-        join(nodes, len(primaries))
-        pipeline(nodes[0], [command for slot in range(3) for command in sample_data(tag_of(slot))])
-        yield nodes
 
 
 def start_slowly(source: Node, target: Node) -> None:

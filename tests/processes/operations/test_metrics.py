@@ -6,7 +6,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -19,6 +19,7 @@ from tests.processes.cluster_load import Connection
 from tests.processes.fleet import SECRET, has_layout
 from tests.processes.metrics import get, parse, series
 from tests.processes.nodes import Node, form_cluster, running_node, wait_until
+from tests.processes.operations.monitoring_tools import serving
 
 pytestmark = pytest.mark.processes
 MONITORING = Path(__file__).resolve().parents[3] / "deploy" / "monitoring"
@@ -54,16 +55,6 @@ def assert_valid(text: str) -> None:
     )
     # Some of redis_exporter's names break the conventions. Any other complaint is ours.
     assert [line for line in done.stderr.splitlines() if not re.match(r"redis_\w+ .* should ", line)] == []
-
-
-@contextmanager
-def serving(port: int, *command: str | Path) -> Iterator[None]:
-    with subprocess.Popen([*command, f"--web.listen-address={HOST}:{port}"]) as process:
-        try:
-            wait_until(lambda: get(port, "/"), f"{command[0]} answers")
-            yield
-        finally:
-            process.kill()
 
 
 @pytest.fixture(scope="module")

@@ -5,10 +5,7 @@ The unit tests inject a failure into each individual disk operation.
 
 from __future__ import annotations
 
-import random
 import resource
-import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,24 +13,20 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from tests.optional import require
 from tests.patience import DEADLINE_SECONDS
-from tests.processes.nodes import SHOAL, Node, form_cluster, running_node, wait_until
+from tests.processes.nodes import Node, form_cluster, running_node, wait_until
+from tests.processes.persistence.full_disks import (
+    APPEND_ONLY,
+    FILE_BYTES,
+    fill,
+    fill_disk,
+    incremental_file,
+    limit_files,
+    on_small_disk,
+    own_file,
+)
 
 pytestmark = pytest.mark.processes
-
-APPEND_ONLY = ("--appendonly", "yes", "--rdbcompression", "no", "--repl-diskless-sync", "yes")
-FILE_BYTES = 100_000
-
-
-def fill(node: Node) -> None:
-    """Make the append-only file, and any snapshot, larger than the log will be."""
-    node.ask("SET", "large", random.randbytes(FILE_BYTES))
-
-
-def limit_files(node: Node, size: int) -> None:
-    _, hard = resource.prlimit(node.pid, resource.RLIMIT_FSIZE)
-    resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (size, hard))
 
 
 def count_up(node: Node) -> int | None:
@@ -43,10 +36,6 @@ def count_up(node: Node) -> int | None:
     except hiredis.ReplyError as error:
         assert str(error).startswith("MISCONF"), error
         return None
-
-
-def incremental_file(node: Node) -> Path:
-    return node.directory / "appendonlydir" / "appendonly.aof.1.incr.aof"
 
 
 def test_with_everysec_a_full_disk_refuses_writes_and_loses_none(tmp_path: Path) -> None:
@@ -122,30 +111,6 @@ def test_a_full_disk_keeps_the_old_snapshot_and_stops_writes(tmp_path: Path) -> 
         node.ask("SAVE")
         assert count_up(node) == 2
         assert not list(node.directory.glob("temp-*"))
-
-
-SMALL_DISK = 'mount -t tmpfs -o size=1m none "$0" && exec "$@"'
-
-
-def on_small_disk(directory: Path) -> tuple[str, ...]:
-    """The command line of a node whose directory is a private 1 MB file system."""
-    alone = ("unshare", "--mount", "--map-root-user")
-    require("unshare", shutil.which("unshare"))
-    require("permission to mount", subprocess.run([*alone, "true"], capture_output=True).returncode == 0)
-    return (*alone, "sh", "-c", SMALL_DISK, str(directory), *SHOAL)
-
-
-def fill_disk(node: Node) -> Path:
-    """Fill the node's file system and return the filler file."""
-    filler = own_file(node, "filler")
-    with pytest.raises(OSError, match="No space"), filler.open("wb", buffering=0) as file:
-        while True:
-            file.write(bytes(4096))
-    return filler
-
-
-def own_file(node: Node, name: str) -> Path:
-    return Path(f"/proc/{node.pid}/root{node.directory}/{name}")
 
 
 @pytest.fixture

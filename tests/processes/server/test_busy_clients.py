@@ -12,8 +12,8 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from tests.processes.nodes import HOST, running_node, wait_until
-from tests.processes.persistence.test_full_disk import APPEND_ONLY, fill, incremental_file, limit_files
-from tests.processes.server.test_hostile_clients import PING, connected, read_replies
+from tests.processes.persistence.full_disks import APPEND_ONLY, fill, incremental_file, limit_files
+from tests.processes.server.raw_clients import PING, connected, read_replies
 
 pytestmark = pytest.mark.processes
 

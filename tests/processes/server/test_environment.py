@@ -16,7 +16,7 @@ from shoal import __version__
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import HOST, free_port
 from tests.processes.nodes import SHOAL, running_node, wait_until
-from tests.processes.server.test_startup import refused
+from tests.processes.server.startup import refused
 
 pytestmark = pytest.mark.processes
 

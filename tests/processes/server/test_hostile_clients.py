@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import resource
 import socket
@@ -17,68 +16,26 @@ import hiredis
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import HOST, Node, running_node, wait_until
+from tests.processes.server.raw_clients import (
+    MIB,
+    PING,
+    connected,
+    read_replies,
+    read_to_end,
+    resident_bytes,
+    stop_sending,
+)
 
 pytestmark = pytest.mark.processes
-
-MIB = 1024 * 1024
-PING = encode_command([b"PING"])
-PAGE_SIZE = resource.getpagesize()
 IDLE_CLIENTS = 10_000
 BYTES_PER_IDLE_CLIENT = 8 * 1024
 OTHER_FILES = 200
 
 
-def resident_bytes(node: Node) -> int:
-    return int(Path(f"/proc/{node.pid}/statm").read_text().split()[1]) * PAGE_SIZE
-
-
 def processor_seconds(node: Node) -> float:
     fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-@contextmanager
-def connected(node: Node) -> Iterator[socket.socket]:
-    with socket.create_connection((HOST, node.port), timeout=DEADLINE_SECONDS) as client:
-        yield client
-
-
-def read_replies(client: socket.socket, count: int) -> list[object]:
-    """Read `count` replies. Raises ConnectionError if the connection closes first."""
-    reader = hiredis.Reader()
-    replies: list[object] = []
-    while len(replies) < count:
-        reply = reader.gets()
-        if reply is not False:
-            replies.append(reply)
-            continue
-        data = client.recv(MIB)
-        if not data:
-            raise ConnectionResetError(f"closed after {replies}")
-        reader.feed(data)
-    return replies
-
-
-def stop_sending(sock: socket.socket) -> None:
-    """Close our half of a connection, which the node may have reset already."""
-    try:
-        sock.shutdown(socket.SHUT_WR)
-    except OSError as error:
-        if error.errno != errno.ENOTCONN:
-            raise
-
-
-def read_to_end(client: socket.socket) -> bytes:
-    """Read until the server closes the connection."""
-    output = b""
-    try:
-        while data := client.recv(65536):
-            output += data
-    except ConnectionResetError:
-        pass
-    return output
 
 
 @pytest.fixture(scope="module")

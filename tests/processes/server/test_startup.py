@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.ports import free_port
-from tests.processes.launcher import run
 from tests.processes.nodes import DEADLINE_SECONDS, HOST, SHOAL, ask, running_node, wait_until
+from tests.processes.server.startup import refused
 
 pytestmark = pytest.mark.processes
 
@@ -25,14 +25,6 @@ def start(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [*SHOAL, *arguments], cwd=folder, input="", capture_output=True, text=True, timeout=DEADLINE_SECONDS
     )
-
-
-def refused(folder: Path, *arguments: str, text: str = "") -> str:
-    """Start a node that must fail, and return its standard error."""
-    ended = run([*SHOAL, *arguments], folder, text)
-    assert ended.returncode == 1, ended
-    assert "Traceback" not in ended.stdout + ended.stderr
-    return ended.stderr
 
 
 # --- the configuration ---------------------------------------------------------------------------------

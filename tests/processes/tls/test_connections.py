@@ -16,7 +16,7 @@ from shoal.node.runtime.network.tls.tls_socket import RECORD_BYTES
 from shoal.node.runtime.process.file_limit import allow_clients
 from tests.optional import require
 from tests.processes.nodes import connect, wait_until
-from tests.processes.server.test_hostile_clients import read_to_end
+from tests.processes.server.raw_clients import read_to_end
 
 pytestmark = [pytest.mark.processes, pytest.mark.smoke]
 

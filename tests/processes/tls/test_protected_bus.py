@@ -17,7 +17,7 @@ from tests.certificates import CLUSTER, TLS_CLUSTER, Authority, tls_nodes
 from tests.ports import BUS_OFFSET, HOST
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import Node, connect, form_cluster, running_cluster, running_node, wait_until
-from tests.processes.server.test_hostile_clients import read_to_end
+from tests.processes.server.raw_clients import read_to_end
 
 pytestmark = pytest.mark.processes
 
