@@ -1,25 +1,14 @@
 """`shoal torture --durable` fails a server that lacks a rule of durable mode, and passes the real one."""
 
 import json
-import shlex
-import sys
-from pathlib import Path
 
 import pytest
 
 from shoal.cli.torture.options import OVERLAPPING_FAULTS
-from tests.torture.test_runs import torture
+from tests.torture.runs import broken_server, torture
 
 pytestmark = pytest.mark.processes
 SHORT = "--durable --seed 2 --interval 1 --clients 6 --rate 100 --json"
-
-
-def broken_server(directory, bug):
-    command = shlex.join([sys.executable, str(Path(__file__).with_name("broken_server.py")), bug])
-    program = directory / bug
-    program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-    program.chmod(0o755)
-    return program
 
 
 def elections(directory):

@@ -4,8 +4,6 @@ from datetime import UTC, datetime
 
 import pytest
 
-from shoal.cli.arguments import build_parser
-from shoal.cli.commands.torture import read_settings
 from shoal.cli.errors import CliError
 from shoal.cli.torture.checkers import Anomaly, check
 from shoal.cli.torture.options import LAYOUT_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
@@ -14,10 +12,7 @@ from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Evictions, Incident, Round
 from shoal.cli.torture.workload import KeyRequest
 from shoal.cluster.slots import key_slot
-
-
-def settings_of(*arguments):
-    return read_settings(build_parser().parse(["torture", *arguments]))
+from tests.torture.runs import settings_of
 
 
 def round_with_writes(times, *arguments):

@@ -1,11 +1,7 @@
 """`shoal torture` on real processes."""
 
 import json
-import os
 import signal
-import subprocess
-import sys
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,28 +17,10 @@ from shoal.cli.torture.history import History, Outcome
 from shoal.cli.torture.testbed import NO_LOGIN, open_testbed
 from tests.patience import DEADLINE_SECONDS, attempts
 from tests.peers import REDIS7_SERVER, needs
-from tests.torture.test_results import settings_of
+from tests.torture.runs import SHORT, settings_of, started, torture
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER)]
 REDIS = f"--server {REDIS7_SERVER}"
-SHORT = "--seed 2 --interval 1 --clients 6 --rate 60 --node-timeout 5000"
-
-
-@contextmanager
-def started(directory, arguments):
-    command = [sys.executable, "-m", "shoal.cli.main", "torture", *arguments.split()]
-    environment = os.environ | {"TMPDIR": str(directory)}
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as tool:
-        try:
-            yield tool
-        finally:
-            tool.terminate()
-
-
-def torture(directory, arguments):
-    with started(directory, arguments) as tool:
-        output, _ = tool.communicate(timeout=DEADLINE_SECONDS)
-    return tool.returncode, output
 
 
 @pytest.mark.parametrize("server", ["", f"{REDIS} -- --appendfsync no"], ids=["shoal", "redis"])

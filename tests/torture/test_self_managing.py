@@ -10,9 +10,7 @@ from shoal.cli.torture.footprints import MEGABYTE, Footprint, find_leaks
 from shoal.cli.torture.options import LAYOUT_FAULTS, FaultKind
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.spared_node import divert
-from tests.torture.test_planted_bugs import broken_server
-from tests.torture.test_results import settings_of
-from tests.torture.test_runs import SHORT, torture
+from tests.torture.runs import SHORT, broken_server, settings_of, torture
 
 
 @pytest.mark.parametrize(
