@@ -26,6 +26,9 @@ pytest_plugins = ["tests.timeouts"]
 # Show the compared values when an assertion fails in these support modules, as in a test file.
 pytest.register_assert_rewrite(
     "tests.architecture.manifests",
+    "tests.cli.local.local_clusters",
+    "tests.cli.node_settings",
+    "tests.cli.slots.failovers",
     "tests.differential.event_listener",
     "tests.observing.tools",
     "tests.processes.server.startup",

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import io
-import re
-import subprocess
 from functools import partial
 from pathlib import Path
 
@@ -17,19 +15,10 @@ from shoal.cli.network.addresses import parse_address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.views import parse_cluster_nodes
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, nodes_text, shoal, shoal_process
-from tests.patience import DEADLINE_SECONDS
+from tests.cli.redis_cli import redis_cli
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
-
-_COLOR = re.compile(r"\x1b\[[0-9;]*m")
-
-
-def redis_cli(subcommand: str, *arguments: str) -> tuple[int, list[str]]:
-    """Run `redis-cli --cluster`. Returns the exit status and the lines without colors."""
-    command = [str(REDIS7_CLI), "--cluster", subcommand, *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
-    return done.returncode, _COLOR.sub("", done.stdout).splitlines()
 
 
 def verdicts(lines: list[str]) -> list[str]:

@@ -15,7 +15,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.local.state import require_state
 from shoal.cli.network.addresses import Address
 from tests.cli.conftest import shoal, shoal_command, shoal_process
-from tests.cli.local.test_local import read_document
+from tests.cli.local.local_clusters import read_document
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import PATIENT_MS, wait_until
 

@@ -10,9 +10,9 @@ import redis
 
 from shoal import Cluster
 from tests.cli.conftest import HOST
-from tests.cli.test_plain import FILLED, KEYS, contents, plain
-from tests.cli.test_plain import cluster as cluster
-from tests.cli.test_plain import running as running
+from tests.cli.whole_databases import FILLED, KEYS, contents, plain
+from tests.cli.whole_databases import cluster as cluster
+from tests.cli.whole_databases import running as running
 from tests.processes.migration.lossy_relay import LossyRelay
 
 pytestmark = pytest.mark.processes

@@ -7,30 +7,24 @@ import shutil
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 
 import pytest
-import redis
 
 from shoal import Cluster
 from shoal.cli.local.state import require_state
 from shoal.cluster.slots import home_slot
 from tests.cli.conftest import HOST, ask, client, eventually, shoal
-from tests.cli.local.test_local import ALONE
-from tests.cli.local.test_local_safety import LATER_FIELDS
-from tests.cli.local.test_local_safety import local as local
-from tests.cli.local.test_single_shard import USE_THE_SETTINGS, succeeds
+from tests.cli.local.local_clusters import ALONE, LATER_FIELDS
+from tests.cli.local.local_clusters import local as local
+from tests.cli.local.single_shard import USE_THE_SETTINGS, succeeds
+from tests.cli.whole_databases import FILLED, KEYS, contents, plain
+from tests.cli.whole_databases import cluster as cluster
+from tests.cli.whole_databases import running as running
 from tests.optional import import_or_skip
 from tests.ports import free_ports
 from tests.processes.nodes import running_node
 
 pytestmark = pytest.mark.processes
-
-KEYS = {f"key:{number}": str(number) for number in range(40)}
-
-
-def plain(port: int, db: int = 1) -> redis.Redis:
-    return client(f"{HOST}:{port}", db=db)
 
 
 # --- shoal up ------------------------------------------------------------------------------------------
@@ -93,29 +87,6 @@ def test_the_folder_of_an_earlier_release_opens_and_stays_without_plain_ports(lo
 
 
 # --- whole databases -----------------------------------------------------------------------------------
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[Cluster]:
-    with Cluster(plain=True, replicas=0, config={"cluster-node-timeout": 15_000}) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def cluster(running: Cluster) -> Cluster:
-    """Databases 0 to 3 have the same names with other values. 2, 1 and 3 live on the shards in order."""
-    running.reset()
-    for db in range(4):
-        plain(running.plain_node.plain_port, db).mset({**KEYS, "db": db})
-    return running
-
-
-def contents(cluster: Cluster) -> list[dict[str, str]]:
-    clients = [plain(cluster.plain_node.plain_port, db) for db in range(4)]
-    return [{key: each.get(key) for key in each.keys()} for each in clients]  # noqa: SIM118
-
-
-FILLED = [{**KEYS, "db": str(db)} for db in range(4)]
 
 
 def homes(cluster: Cluster) -> dict[int, tuple[int, int]]:

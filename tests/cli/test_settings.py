@@ -9,32 +9,16 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, client, eventually, shoal
+from tests.cli.node_settings import ADMIN, APP, AS_ADMIN, LIBRARY, only_shoal, subjects, succeeds
 from tests.peers import REDIS7_SERVER, needs
 
 pytestmark = pytest.mark.processes
-only_shoal = pytest.mark.parametrize("server_program", [SHOAL_SERVER], indirect=True)
-
-LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
-APP = ("on", ">hush-app", "~app:*", "%R~shared:*", "&news", "+@all", "-@dangerous", "(~log:* +xadd)")
-ADMIN = ("on", ">hush-admin", "~*", "&*", "+@all")
-AS_ADMIN = ("--user", "admin", "-a", "hush-admin")
-
-
-def succeeds(*arguments: object) -> str:
-    done = shoal(*arguments)
-    assert done.status == 0, done
-    assert "hush" not in done.out + done.err and "#" not in done.out + done.err
-    return done.out
 
 
 def one_shard(nodes: Nodes, *directives: str) -> str:
     (address,) = nodes.start(1, *directives)
     succeeds("create", address, "--yes")
     return address
-
-
-def subjects(seed: str, *login: str) -> list[str]:
-    return [each["subject"] for each in shoal("check", seed, "--json", *login).document["differences"]]
 
 
 def file_of(nodes: Nodes, address: str) -> Path:

@@ -6,8 +6,6 @@ and exit status. Each situation declares where Shoal does better than redis-cli.
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,14 +13,12 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Outcome, shoal
-from tests.cli.twins import FIRST_SLOT, State, Twin, running_twins
-from tests.patience import DEADLINE_SECONDS
+from tests.cli.twins import FIRST_SLOT, State, Twin, redis_cli, running_twins
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
 SLOT = FIRST_SLOT
-_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 @dataclass(frozen=True)
@@ -153,15 +149,6 @@ def twins(server_program: Path, tmp_path: Path) -> Iterator[tuple[Twin, Twin]]:
     """New for each test. After slots were moved back by force, Redis 7.0 may let a late claim win them."""
     with running_twins(server_program, tmp_path, "--enable-debug-command", "yes") as pair:
         yield pair
-
-
-def redis_cli(command: str, twin: Twin, *options: str) -> Outcome:
-    argv = [option.replace("--", "--cluster-", 1) for option in options]
-    done = subprocess.run(
-        [str(REDIS7_CLI), "--cluster", command, twin.addresses[0], *argv],
-        input="yes\n" * 8, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False,
-    )  # fmt: skip
-    return Outcome(done.returncode, _COLOR.sub("", done.stdout), done.stderr)
 
 
 def verdicts(outcome: Outcome, twin: Twin) -> list[str]:

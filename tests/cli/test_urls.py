@@ -16,12 +16,12 @@ from shoal.cli.migration.progress import PlainProgress
 from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
 from tests.cli.conftest import HOST, shoal, shoal_process
-from tests.cli.local.test_single_shard import succeeds
+from tests.cli.local.single_shard import succeeds
 from tests.cli.mock_server import mock_server, nodes_reply
 from tests.cli.runs import OF_RUNS
-from tests.cli.test_plain import FILLED, KEYS, contents, plain
-from tests.cli.test_plain import cluster as cluster
-from tests.cli.test_plain import running as running
+from tests.cli.whole_databases import FILLED, KEYS, contents, plain
+from tests.cli.whole_databases import cluster as cluster
+from tests.cli.whole_databases import running as running
 
 pytestmark = pytest.mark.processes
 

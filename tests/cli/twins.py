@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import re
+import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -15,12 +17,15 @@ import redis
 
 from shoal.cli.topology.views import parse_cluster_nodes, slots_in
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from tests.cli.conftest import Nodes, ask, client, node_id, nodes_text, shoal
+from tests.cli.conftest import Nodes, Outcome, ask, client, node_id, nodes_text, shoal
+from tests.patience import DEADLINE_SECONDS
+from tests.peers import REDIS7_CLI
 
 PRIMARIES = 3
 FIRST_SLOT = 100
 TOUCHED = range(FIRST_SLOT, FIRST_SLOT + 8)
 """The slots that tests may break. Normally the first primary owns them."""
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 @dataclass(frozen=True)
@@ -148,3 +153,12 @@ def running_twins(program: Path, root: Path, *directives: str) -> Iterator[tuple
             assert shoal("create", *addresses, "--yes").status == 0
             twins.append(Twin(addresses, [node_id(address) for address in addresses]))
         yield twins[0], twins[1]
+
+
+def redis_cli(command: str, twin: Twin, *options: str) -> Outcome:
+    argv = [option.replace("--", "--cluster-", 1) for option in options]
+    done = subprocess.run(
+        [str(REDIS7_CLI), "--cluster", command, twin.addresses[0], *argv],
+        input="yes\n" * 8, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False,
+    )  # fmt: skip
+    return Outcome(done.returncode, _COLOR.sub("", done.stdout), done.stderr)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import socket
@@ -10,7 +9,6 @@ import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 import redis.cluster
@@ -22,49 +20,18 @@ from shoal.support.processes import ProcessIdentity, start_of
 from tests.cli.conftest import (
     HOST,
     SHOAL_SERVER,
-    Outcome,
     ask,
     eventually,
     shoal,
     shoal_command,
     shoal_process,
 )
-from tests.cli.conftest import client as connect
+from tests.cli.local.local_clusters import ALONE, Bench, node_timeout, read_document
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import free_ports
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER)]
-
-
-class Bench:
-    """Runs up, down and status with one directory, port and server program."""
-
-    def __init__(self, server: Path, directory: Path) -> None:
-        self.server = server
-        self.directory = directory
-        self.port = free_ports(6)[0]
-
-    def argv(self, command: str, *arguments: object) -> list[object]:
-        server = ["--server", self.server] if command == "up" else []
-        return [command, "--dir", self.directory, "--port", self.port, *server, *arguments]
-
-    def run(self, command: str, *arguments: object) -> Outcome:
-        return shoal_process(*self.argv(command, *arguments))
-
-    def start_in_foreground(
-        self, *arguments: object, on_hangup: signal.Handlers = signal.SIG_DFL
-    ) -> subprocess.Popen[str]:
-        return subprocess.Popen(
-            shoal_command(*self.argv("up", "--json", *arguments)),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            preexec_fn=lambda: signal.signal(signal.SIGHUP, on_hangup),  # the tests may run under nohup
-        )
-
-    def address(self, index: int) -> str:
-        return f"{HOST}:{self.port + index}"
 
 
 @pytest.fixture
@@ -74,19 +41,6 @@ def bench(server_program: Path, tmp_path: Path) -> Iterator[Bench]:
     recorded = load_state(bench.directory)
     for process in recorded.processes if recorded else ():
         process.signal(signal.SIGKILL)
-
-
-def read_document(process: subprocess.Popen[str]) -> dict[str, Any]:
-    """The JSON document a foreground `up` prints when it is ready."""
-    assert process.stdout is not None
-    text = ""
-    for line in process.stdout:
-        text += line
-        if line == "}\n":
-            found = json.loads(text)
-            assert isinstance(found, dict)
-            return found
-    raise AssertionError(f"no document: {text} {process.stderr and process.stderr.read()}")
 
 
 def test_a_detached_cluster_starts_shows_its_status_and_stops(bench: Bench) -> None:
@@ -285,15 +239,6 @@ def test_a_reused_pid_is_not_signaled(bench: Bench) -> None:
         assert bench.run("down").lines == ["[OK] No node was running."]
         assert bystander.poll() is None
         bystander.kill()
-
-
-ALONE = ("--detach", "--primaries", 1, "--replicas", 0)
-
-
-def node_timeout(bench: Bench, **login: str) -> str:
-    name = "cluster-node-timeout"
-    with connect(bench.address(0), **login) as connection:
-        return str(connection.config_get(name)[name])
 
 
 def test_set_timeout_survives_a_restart(bench: Bench) -> None:

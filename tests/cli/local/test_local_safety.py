@@ -4,67 +4,24 @@ from __future__ import annotations
 
 import json
 import shutil
-import signal
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import merge, without_secrets
 from shoal.cli.local.state import load_state, require_state
-from tests.cli.conftest import SHOAL_SERVER, Outcome, ask, client, shoal, shoal_process
-from tests.cli.local.test_local import ALONE, Bench, node_timeout
+from tests.cli.conftest import SHOAL_SERVER, client, shoal, shoal_process
+from tests.cli.local.local_clusters import (
+    ALONE,
+    AOF,
+    FIRST_FIELDS,
+    LATER_FIELDS,
+    files_in,
+    node_timeout,
+)
+from tests.cli.local.local_clusters import local as local
 
 pytestmark = pytest.mark.processes
-
-AOF = ("--", "--appendonly", "yes")
-FIRST_FIELDS = ("host", "ports", "primaries", "replicas", "formed", "processes")
-LATER_FIELDS = (*FIRST_FIELDS, "program", "directives", "run_id", "tls")
-"""The fields of cluster.json in the two earlier versions."""
-
-
-class Local(Bench):
-    def run(self, command: str, *arguments: object) -> Outcome:
-        """In this process, which forks the nodes. In `test_local.py`, the tool starts them itself."""
-        return shoal(*self.argv(command, *arguments))
-
-    def succeeds(self, command: str, *arguments: object) -> str:
-        done = self.run(command, *arguments)
-        assert done.status == 0, done
-        return done.out
-
-    def fails(self, command: str, *arguments: object) -> str:
-        done = self.run(command, *arguments)
-        assert done.status == 1, done
-        return done.out + done.err
-
-    def ask(self, *command: object) -> object:
-        return ask(self.address(0), *command)
-
-    def on_node(self, command: str, index: int = 0):
-        return shoal(command, self.port + index, "--dir", self.directory)
-
-    def downgrade_record(self, fields: tuple[str, ...], **changes: object) -> None:
-        path = self.directory / "cluster.json"
-        record = json.loads(path.read_text()) | changes
-        path.write_text(json.dumps({name: record[name] for name in fields}))
-
-    @property
-    def home(self) -> Path:
-        return self.directory / str(self.port)
-
-
-@pytest.fixture
-def local(tmp_path: Path) -> Iterator[Local]:
-    yield Local(SHOAL_SERVER, tmp_path / "cluster")
-    for record in tmp_path.glob("*/cluster.json"):
-        for process in require_state(record.parent).processes:
-            process.signal(signal.SIGKILL)
-
-
-def files_in(folder: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
 def test_the_keys_survive_each_change_of_persistence(local):

@@ -24,9 +24,8 @@ from shoal.cli.network.client import Credentials
 from shoal.node.implementation import IS_COMPILED
 from shoal.support.processes import identify
 from tests.cli.conftest import HOST, ask, client, eventually, shoal, shoal_command, shoal_process
-from tests.cli.local.test_local import read_document
-from tests.cli.local.test_local_safety import AOF
-from tests.cli.local.test_local_safety import local as local
+from tests.cli.local.local_clusters import AOF, read_document
+from tests.cli.local.local_clusters import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_ports
 

@@ -16,10 +16,9 @@ from shoal.cli.local import nodes
 from shoal.cli.local.descriptions import url_of
 from shoal.cli.local.state import require_state
 from tests.cli.conftest import HOST, ask, eventually, shoal
-from tests.cli.local.test_local import ALONE
-from tests.cli.local.test_local_safety import LATER_FIELDS
-from tests.cli.local.test_local_safety import local as local
-from tests.cli.local.test_single_shard import succeeds
+from tests.cli.local.local_clusters import ALONE, LATER_FIELDS
+from tests.cli.local.local_clusters import local as local
+from tests.cli.local.single_shard import succeeds
 from tests.patience import DEADLINE_SECONDS
 from tests.ports import free_ports
 

@@ -17,7 +17,7 @@ import redis
 
 from shoal.cli.arguments import build_parser
 from tests.cli.conftest import Outcome, ask, client, eventually, shoal, shoal_process
-from tests.cli.local.test_local_safety import files_in
+from tests.cli.local.local_clusters import files_in
 from tests.cli.runs import OF_RUNS
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import HOST

@@ -11,8 +11,8 @@ import pytest
 from shoal.cli.local.state import require_state
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import ask, client, eventually, shoal, shoal_command, shoal_process
-from tests.cli.local.test_local import ALONE
-from tests.cli.local.test_local_safety import local as local
+from tests.cli.local.local_clusters import ALONE
+from tests.cli.local.local_clusters import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.fleet import SECRET
 

@@ -13,20 +13,13 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.topology.single_shard import DIRECTIVES
 from shoal.cli.topology.slot_plans import plan_cluster
 from tests.cli.conftest import SHOAL_SERVER, Nodes, eventually, shoal, shoal_process
+from tests.cli.local.single_shard import USE_THE_SETTINGS, succeeds
 from tests.optional import import_or_skip
 from tests.ports import HOST, free_ports
 from tests.processes.metrics import get
 from tests.processes.nodes import ask, running_node
 
 SINGLE = tuple(word for name, value in DIRECTIVES.items() for word in (f"--{name}", value))
-USE_THE_SETTINGS = """
-import celery, django.conf, django.core.cache
-django.conf.settings.configure(CACHES=CACHES)
-django.core.cache.cache.set_many({"page": 1, "other": 2})
-app = celery.Celery(config_source="__main__")
-app.backend.store_result(app.send_task("job").id, 7, "SUCCESS")
-print(client.exists(":1:page"), client.llen("celery"), len(client.keys("celery-task-meta*")))
-"""
 
 
 @pytest.fixture
@@ -41,12 +34,6 @@ def start(nodes: Nodes, zone: str, *directives: str) -> str:
 
 def client(address: str, db: int = 0) -> redis.Redis:
     return redis.Redis.from_url(f"redis://{address}/{db}", decode_responses=True)
-
-
-def succeeds(*arguments: object) -> str:
-    outcome = shoal(*arguments)
-    assert outcome.status == 0, outcome.out + outcome.err
-    return outcome.out + outcome.err
 
 
 @pytest.mark.processes

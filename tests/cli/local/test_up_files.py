@@ -16,8 +16,8 @@ from shoal.cli.local.state import LOG_FILE, require_state
 from shoal.node.runtime.disk.config_files import RealFiles
 from shoal.node.server.config.command_line import load_config, parse_command_line
 from tests.cli.conftest import SHOAL_SERVER, shoal_process
-from tests.cli.local.test_local_safety import ALONE
-from tests.cli.local.test_local_safety import local as local
+from tests.cli.local.local_clusters import ALONE
+from tests.cli.local.local_clusters import local as local
 
 STANDALONE = ("--standalone", "--detach")
 PLACE = {"port": "7000", "bind": "127.0.0.1", "dir": "/home", "logfile": "/home/node.log"}

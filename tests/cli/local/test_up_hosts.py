@@ -12,7 +12,7 @@ import pytest
 from shoal.cli.local.hosts import Exposure, choose_host
 from shoal.cli.local.state import LocalCluster
 from tests.cli.conftest import ask, shoal_process
-from tests.cli.local.test_local_safety import local as local
+from tests.cli.local.local_clusters import local as local
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.namespaces import ISOLATED, require_namespaces
 

@@ -9,8 +9,7 @@ from shoal.cli.migration.value_comparison import compare_values
 from shoal.cli.network.replies import Limits
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from tests.cli.conftest import ask, eventually, node_id, shoal
-from tests.cli.test_side_by_side import redis_cli
-from tests.cli.twins import FIRST_SLOT, Twin, tag
+from tests.cli.twins import FIRST_SLOT, Twin, redis_cli, tag
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]

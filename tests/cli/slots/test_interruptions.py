@@ -16,7 +16,7 @@ from contextlib import suppress
 import pytest
 
 from tests.cli.conftest import ask, client, node_id, shoal, shoal_command, shoal_process
-from tests.cli.slots.test_reshard import fill, keys_in_slots, read
+from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.cli.twins import Twin
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs

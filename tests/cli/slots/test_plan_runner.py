@@ -21,9 +21,9 @@ from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.views import LiveNode, Topology, parse_cluster_nodes
 from shoal.cluster.plans import Move
 from tests.cli.conftest import Nodes, Outcome, ask, client, eventually, node_id, shoal
-from tests.cli.slots.test_fix_after_failover import port, shards, take_over
-from tests.cli.slots.test_reshard import fill, keys_in_slots, read
-from tests.cli.test_hostile_server import mock_server, nodes_reply
+from tests.cli.mock_server import mock_server, nodes_reply
+from tests.cli.slots.failovers import port, shards, take_over
+from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 from tests.processes.nodes import running_cluster, wait_for_replica

@@ -4,45 +4,17 @@ from __future__ import annotations
 
 import signal
 import subprocess
-from collections.abc import Sequence
-from itertools import count
 
 import pytest
 
 from shoal.cli.migration.batches import BatchSize, group_slots, take_keys
-from shoal.cluster.slots import key_slot
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_command
-from tests.cli.test_commands import redis_cli
+from tests.cli.redis_cli import redis_cli
+from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
-
-
-def keys_in_slots(slots: range, each: int) -> list[str]:
-    """`each` keys for each slot of a range, made by hash tags."""
-    tags: dict[int, str] = {}
-    for number in count():
-        if (tag_slot := key_slot(b"%d" % number)) in slots:
-            tags.setdefault(tag_slot, str(number))
-        if len(tags) == len(slots):
-            return [f"{{{tags[slot]}}}{index}" for slot in slots for index in range(each)]
-    raise AssertionError("unreachable")
-
-
-def fill(address: str, keys: Sequence[str], size: int = 10) -> None:
-    with client(address) as connection, connection.pipeline(transaction=False) as pipeline:
-        for key in keys:
-            pipeline.set(key, key * size)
-        pipeline.execute()
-
-
-def read(address: str, keys: Sequence[str], size: int = 10) -> bool:
-    """Whether the node has all keys with their values."""
-    with client(address) as connection, connection.pipeline(transaction=False) as pipeline:
-        for key in keys:
-            pipeline.get(key)
-        return bool(pipeline.execute() == [key * size for key in keys])
 
 
 def test_slots_move_with_all_their_keys_and_all_nodes_agree(cluster: list[str]) -> None:

@@ -10,7 +10,7 @@ import redis
 
 from shoal import Cluster, Server
 from tests.cli.conftest import HOST, shoal
-from tests.cli.local.test_single_shard import succeeds
+from tests.cli.local.single_shard import succeeds
 from tests.optional import import_or_skip
 
 pytestmark = pytest.mark.processes
