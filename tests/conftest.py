@@ -32,6 +32,13 @@ pytest.register_assert_rewrite(
     "tests.differential.event_listener",
     "tests.observing.tools",
     "tests.processes.server.startup",
+    "tests.unit.dataset.recording_sink",
+    "tests.unit.dataset.types.list_model",
+    "tests.unit.implementations.handler_calls",
+    "tests.unit.server.clients.blocking",
+    "tests.unit.server.cluster.member",
+    "tests.unit.server.replication.pair",
+    "tests.unit.server.scripting.scripts",
 )
 
 # Under CI, hypothesis would otherwise derive its examples from the test names and ignore the seed.

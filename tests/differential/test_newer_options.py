@@ -11,7 +11,7 @@ from tests.differential.both_servers import Both
 from tests.differential.executor import RealServer
 from tests.peers import REDIS88_SERVER, needs
 from tests.unit.server.client import World
-from tests.unit.server.scripting.test_script_cache import evict
+from tests.unit.server.scripting.scripts import evict
 
 pytestmark = needs(REDIS88_SERVER)
 

@@ -23,7 +23,7 @@ from tests.sim.checkers import Violation
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 from tests.unit.server.client import Client
-from tests.unit.server.replication.test_replication import Pair
+from tests.unit.server.replication.pair import Pair
 
 SEEDS = range(int(os.environ.get("SHOAL_SHARD_SEEDS", "20")))
 EVENTS = 400

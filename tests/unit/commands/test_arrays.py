@@ -14,12 +14,9 @@ from shoal.node.dataset.array_type import MAX_INDEX, ArrayValue
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence.rdb_writer import lowest_version
 from shoal.node.resp.replies import CommandError, Reply
-from tests.differential.twin import Ours, encoded
+from tests.differential.twin import Ours
 from tests.modules.harness import run_example
-
-
-def ask(ours: Ours, lines: str) -> bytes:
-    return ours.ask(encoded([tuple(line.encode().split()) for line in lines.split(";")]))
+from tests.unit.commands.pipelines import ask
 
 
 def test_the_example_in_the_manual() -> None:

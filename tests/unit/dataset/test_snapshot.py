@@ -1,6 +1,5 @@
 """A snapshot holds the dataset as it was at the start, whatever is written meanwhile."""
 
-from collections.abc import Iterator
 from unittest.mock import patch
 
 import pytest
@@ -10,7 +9,6 @@ from hypothesis import strategies as st
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset import snapshot
 from shoal.node.dataset.database import Database
-from shoal.node.dataset.eviction.last_access import AccessInfo
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import LARGE_VALUE_ELEMENTS, SnapshotIterator
 from shoal.node.dataset.storage.records import MAX_BATCH_KEYS
@@ -22,7 +20,8 @@ from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import SetValue, Value, copy_value
 from shoal.node.persistence.rdb_writer import RdbWriter
-from tests.unit.samples import NOW_MS, Plain, load, plain, plain_keyspace
+from tests.unit.dataset.recording_sink import RecordingSink
+from tests.unit.samples import NOW_MS, load, plain, plain_keyspace
 
 KEYS = [b"{same}%d" % number for number in range(5)] + [b"other%d" % number for number in range(3)]
 
@@ -57,42 +56,6 @@ setups = st.tuples(
 
 programs = st.lists(st.tuples(st.integers(0, 4), actions), min_size=3, max_size=20)
 """Pairs of a number of iterator steps and an action."""
-
-
-class RecordingSink:
-    """Records the keys that it receives, and fails on a duplicate."""
-
-    def __init__(self) -> None:
-        self.keys: Plain = {}
-
-    def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
-        assert (database, key) not in self.keys
-        self.keys[database, key] = (plain(value), expiry_ms)
-        return 1
-
-    def add_in_pieces(
-        self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
-    ) -> Iterator[int]:
-        if isinstance(value, Stream):
-            before = plain(value)
-            for _ in value.entries():
-                yield 1
-            assert plain(value) == before
-            self.add(database, key, value, expiry_ms, access)
-            return
-        if isinstance(value, HashValue):
-            items = list[bytes]()
-            for pair in value.pairs():
-                items += pair
-                yield 1
-            self.add(database, key, hash_of(items), expiry_ms, access)
-            return
-        assert isinstance(value, ListValue)
-        copy = ListValue()
-        for element in value:
-            copy.push_right((element,))
-            yield 1
-        self.add(database, key, copy, expiry_ms, access)
 
 
 def act(keyspace: Keyspace, action: tuple) -> None:

@@ -14,7 +14,7 @@ from tests.unit.implementations import feature_grammar
 from tests.unit.implementations.grammar import BY_TYPE, CONDITIONS, command
 from tests.unit.implementations.script_grammar import ScriptGrammar
 from tests.unit.server.client import World
-from tests.unit.server.cluster.test_pubsub import Member
+from tests.unit.server.cluster.member import Member
 
 CLIENTS = 3
 TURNS = 40

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from shoal.node.implementation import IS_COMPILED
-from tests.unit.implementations.test_stays_compiled import run
+from tests.unit.implementations.handler_calls import run
 from tests.unit.server.client import World
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")

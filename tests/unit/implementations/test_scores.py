@@ -17,7 +17,7 @@ from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.floats import format_float, format_floats
 from shoal.node.resp.writer import encode
-from tests.unit.implementations.test_stays_compiled import run
+from tests.unit.implementations.handler_calls import run
 from tests.unit.server.client import World
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")

@@ -8,44 +8,15 @@ from shoal.cluster.events import SetSlotMigrating, SlotChangedByPrimary
 from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.parser import CommandParser
-from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.cluster.stage import A, B, D
 from tests.sim.nodes.links import WHOLE
+from tests.unit.implementations.handler_calls import NO_KEY, encoded, run, user_of
 from tests.unit.server.client import Client, World
-from tests.unit.server.cluster.test_pubsub import Member
-from tests.unit.server.replication.test_replication import contents, linked_pair
+from tests.unit.server.cluster.member import Member
+from tests.unit.server.replication.pair import contents, linked_pair
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
-
-NO_KEY = "NOPERM No permissions to access a key"
-
-
-def encoded(lines: str) -> bytes:
-    return b"".join(encode_command(line.encode().split()) for line in lines.split(";"))
-
-
-def run(client: Client, lines: str) -> tuple[list[object], list[str]]:
-    """Send a pipeline. Returns the replies, and the commands whose Python handlers ran."""
-    entries, in_python = client.server.table.all_entries, []
-    handlers = [entry.handler for entry in entries]
-
-    def noting(name, handler):
-        return lambda *args: in_python.append(name) or handler(*args)
-
-    for entry in entries:
-        entry.handler = noting(entry.spec.name, entry.handler)
-    client.send(encoded(lines))
-    for entry, handler in zip(entries, handlers, strict=True):
-        entry.handler = handler
-    return client.received(), in_python
-
-
-def user_of(world: World, rules: str) -> Client:
-    client = world.client()
-    assert client("ACL", "SETUSER", "ann", "on", "nopass", *rules.split()) == "OK"
-    assert client("AUTH", "ann", "any") == "OK"
-    return client
 
 
 def member(me: str) -> Member:

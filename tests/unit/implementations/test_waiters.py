@@ -10,7 +10,7 @@ import pytest
 
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.persistence.aof_state import AofMode
-from tests.unit.implementations.test_stays_compiled import NO_KEY, encoded, run, user_of
+from tests.unit.implementations.handler_calls import NO_KEY, encoded, run, user_of
 from tests.unit.server.client import World
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")

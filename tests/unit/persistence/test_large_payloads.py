@@ -7,7 +7,7 @@ import pytest
 from shoal.node.persistence import dump_payload
 from shoal.node.resp.replies import CommandError
 from tests.differential.twin import Ours, encoded
-from tests.unit.commands.test_arrays import ask
+from tests.unit.commands.pipelines import ask
 
 LARGE = {
     "array": ("ARMSET k" + "".join(f" {n * 70_001} {n}" for n in range(70_000)), "ARDELRANGE k 1 9999999999"),

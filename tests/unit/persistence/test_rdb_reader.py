@@ -22,6 +22,7 @@ from shoal.node.persistence.rdb_reader import (
     SkippedData,
 )
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, ROOT, VALKEY8_SERVER, needs
+from tests.unit.persistence.rdb_files import sealed
 from tests.unit.real_server import fill, real_server
 from tests.unit.samples import load, plain, plain_keyspace
 
@@ -41,11 +42,6 @@ NO_COMPRESSION = ["--rdbcompression", "no", "--rdbchecksum", "no", "--zset-max-l
 SERVERS = [
     pytest.param(p, marks=needs(p), id=p.parts[-3]) for p in (REDIS7_SERVER, REDIS8_SERVER, VALKEY8_SERVER)
 ]
-
-
-def sealed(body: bytes, version: int = 10) -> bytes:
-    data = (b"REDIS%04d" if version < 80 else b"VALKEY%03d") % version + body + b"\xff"
-    return data + crc64(data).to_bytes(8, "little")
 
 
 def events_of(data: bytes) -> list[object]:

@@ -21,8 +21,9 @@ from shoal.node.server.config.config_file import (
 from shoal.node.server.config.config_rewrite import rewritten
 from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.state.context import NodeStopped
-from shoal.plugin import CommandError, Flag, KeyUse
+from shoal.plugin import Flag, KeyUse
 from shoal.type_kit.nodes import Node, rest_of
+from tests.unit.plug_ins.timers import counting_timer
 from tests.unit.plug_ins.toys import declare_command
 from tests.unit.server.client import World
 
@@ -95,20 +96,6 @@ def test_a_directive_that_no_plug_in_declares_is_an_error():
         read_before_plug_ins("bind\u00a0127.0.0.1")
     with pytest.raises(ValueError, match="has a dot"):
         plugin.directive("port", plugin.Integer(1))
-
-
-def counting_timer():
-    """Declare a timer that increments a key. Returns its replies and errors."""
-    replies = []
-
-    @plugin.timer(every_ms=1000)
-    def count(call, execute):
-        try:
-            replies.append(execute(b"INCR", b"ticks"))
-        except CommandError as error:
-            replies.append(str(error).split()[0])
-
-    return replies
 
 
 def test_a_timer_writes_where_and_when_a_client_could():

@@ -7,7 +7,7 @@ import pytest
 from shoal import plugin
 from shoal.node.commands.registry import COMMANDS
 from tests.differential.twin import Ours
-from tests.unit.commands.test_arrays import ask
+from tests.unit.commands.pipelines import ask
 
 
 def declare(name, group="module", **more):

@@ -8,9 +8,9 @@ from shoal import plugin
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.server.state.context import NodeStopped
 from shoal.plugin import Flag, KeyUse
-from tests.unit.plug_ins.test_extensions import counting_timer
+from tests.unit.plug_ins.timers import counting_timer
 from tests.unit.plug_ins.toys import declare_command
-from tests.unit.server.test_leaving_keys import Source, send
+from tests.unit.server.migration_source import Source, send
 
 
 def write_another_key(call, key):

@@ -11,7 +11,7 @@ from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.server.jobs import index_filling
 from tests.unit.dataset.mirrors import Mirror, rebuilt
 from tests.unit.server.client import Client, World
-from tests.unit.server.replication.test_replication import Pair
+from tests.unit.server.replication.pair import Pair
 
 ENTRY_BYTES = 1000
 

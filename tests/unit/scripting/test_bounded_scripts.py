@@ -8,7 +8,7 @@ import pytest
 
 from shoal.node.scripting.bounded_scripts import INSTRUCTIONS_MAX
 from tests.unit.server.client import World
-from tests.unit.server.scripting.test_sandbox import BOMBS
+from tests.unit.server.scripting.scripts import BOMBS
 
 BOUNDED = (
     "return 1",

@@ -14,7 +14,7 @@ from shoal.node.server.state.command_entry import NOT_SERVED, SERVED
 from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B
 from tests.unit.server.client import World
-from tests.unit.server.cluster.test_pubsub import Member
+from tests.unit.server.cluster.member import Member
 
 CLIENT_COMMANDS = (
     *("MULTI", "EXEC", "DISCARD", "RESET", "RESET", "RESET", "PING", "HELLO 3"),

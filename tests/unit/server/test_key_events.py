@@ -16,7 +16,7 @@ from tests.unit.dataset.mirrors import Mirror, Mirrors, SomeContainers, Strings
 from tests.unit.dataset.observing import named_events, observe
 from tests.unit.implementations.grammar import BY_TYPE, CHOICES, command
 from tests.unit.server.client import World
-from tests.unit.server.replication.test_replication import Pair
+from tests.unit.server.replication.pair import Pair
 
 COMMANDS = [
     pattern for patterns in BY_TYPE.values() for pattern in patterns if not pattern.startswith(("B", "XREAD"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from random import Random
 
 import pytest
@@ -10,43 +9,17 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.digest import value_digest
 from shoal.node.persistence.restore_keys_payload import MovingKey, pack
-from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migrate import FAILOVER_ERROR
 from shoal.node.server.state.context import NodeStopped
 from shoal.node.server.state.effects import MigrateKeys
 from shoal.node.server.state.leaving_keys import IN_FLIGHT
 from tests.cluster.stage import A, B
 from tests.unit.implementations import grammar
-from tests.unit.server.client import Client, World
-from tests.unit.server.cluster.test_pubsub import KEY, Member
+from tests.unit.server.cluster.member import KEY, Member
+from tests.unit.server.migration_source import Source, send
 
 PUSH = "return redis.call('RPUSH', ARGV[1], 'new')"
 RULE = "TS.CREATE raw; TS.CREATE k; TS.CREATERULE raw k AGGREGATION sum 10; TS.ADD raw 1 5; TS.ADD raw 11 5"
-
-
-def send(client: Client, commands: str) -> Client:
-    """Send commands that are separated by semicolons, as one pipeline."""
-    lines = [[word.encode() for word in shlex.split(line)] for line in commands.split(";")]
-    client.send(b"".join(map(encode_command, lines)))
-    return client
-
-
-class Source(World):
-    """A server whose MIGRATE commands end when the test says so."""
-
-    def run(self, commands: str) -> list:
-        return send(self.client(), commands).received()
-
-    def migrate(self, *keys: str) -> MigrateKeys:
-        send(self.client(), f"MIGRATE host 1 '' 0 1000 KEYS {shlex.join(keys)}")
-        (request,) = self.started()
-        return request
-
-    def started(self) -> list[MigrateKeys]:
-        return [effect for effect in self.server.take_effects() if isinstance(effect, MigrateKeys)]
-
-    def arrive(self, request: MigrateKeys) -> None:
-        self.server.keys_in_flight.finish(request, request.names, None)
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.effects import MigrateKeys
 from tests.unit.server.client import World
-from tests.unit.server.scripting.test_scripts import spin
-from tests.unit.server.test_propagation import LINES, encode_line
+from tests.unit.server.scripting.scripts import spin
+from tests.unit.server.write_commands import LINES, encode_line
 
 MORE_LINES = [
     "BLPOP la lb 0.005",

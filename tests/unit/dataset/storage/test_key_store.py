@@ -15,7 +15,7 @@ from shoal.node.dataset.storage.records import SHORT_BYTES
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.allocations import traced
 from tests.unit.dataset.observing import observe
-from tests.unit.dataset.test_snapshot import RecordingSink
+from tests.unit.dataset.recording_sink import RecordingSink
 from tests.unit.samples import plain_keyspace
 
 compiled_only = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")

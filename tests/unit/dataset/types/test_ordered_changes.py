@@ -10,12 +10,10 @@ import pytest
 
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.sorted_sets import LexEnd, LexRange, ScoreRange, SortedSet
-from tests.unit.dataset.types.test_lists import act, check
+from tests.unit.dataset.types.edge_values import INTEGERS, ODD_TEXTS
+from tests.unit.dataset.types.list_model import act, check
 from tests.unit.server.client import World
 
-INTEGERS = [sign * (1 << bits) + step for sign in (1, -1) for bits in range(7, 64, 8) for step in (-1, 0)]
-"""The limits of each number of bytes."""
-ODD_TEXTS = [b"", b"0", b"-0", b"01", b"\0", b"\xff", *(b"%d" % number for number in INTEGERS)]
 ODD_SCORES = [0.0, 1.0, -1.0, 239.0, 240.0, 0.1, 5e-324, 1e16 - 2, 1e16, inf, -inf, *map(float, INTEGERS)]
 
 

@@ -19,7 +19,7 @@ from shoal.node.dataset.types.stream_append import NodeFiller, NodeLimits
 from shoal.node.dataset.types.stream_nodes import StreamNode
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.allocations import traced
-from tests.unit.dataset.types.test_ordered_changes import ODD_TEXTS
+from tests.unit.dataset.types.edge_values import ODD_TEXTS
 
 pytestmark = pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 

@@ -20,13 +20,12 @@ from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.server.jobs.active_expiry import EXPIRE_EVERY_MS
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.patience import DEADLINE_SECONDS
-from tests.unit.runtime.network.test_reactor import new_server
+from tests.unit.runtime.reactor_parts import BUSY_TASKS, new_server
 
 pytestmark = pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop")
 INCR = encode_command((b"INCR", b"n"))
 GET = encode_command((b"GET", b"n"))
 QUICK_TURNS = 200
-BUSY_TASKS = SimpleNamespace(idle_seconds=lambda: 0)
 
 
 class Node:

@@ -19,9 +19,9 @@ from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state.effects import SendToPrimary
 from tests.patience import DEADLINE_SECONDS
-from tests.unit.implementations.test_stays_compiled import encoded
-from tests.unit.runtime.native.test_event_loop import BUSY_TASKS
-from tests.unit.server.replication.test_replication import contents, linked_pair
+from tests.unit.implementations.handler_calls import encoded
+from tests.unit.runtime.reactor_parts import BUSY_TASKS
+from tests.unit.server.replication.pair import contents, linked_pair
 
 pytestmark = pytest.mark.skipif(not (IS_COMPILED and HAS_EPOLL), reason="needs the compiled event loop")
 NODE = "a" * 40

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 
 import pytest
@@ -13,38 +12,13 @@ import trio.testing
 from shoal.cluster.bus.messages import Header, NodeFlag, Publish
 from shoal.cluster.bus.wire import encode
 from shoal.cluster.effects import Send
-from shoal.cluster.events import Event, LinkClosed, MessageReceived
+from shoal.cluster.events import LinkClosed, MessageReceived
 from shoal.node.runtime.network.cluster_bus import INBOUND_SEND_BUFFER_BYTES, UNKNOWN_PEER_PACKET_BYTES, Bus
 from tests.patience import DEADLINE_SECONDS
+from tests.unit.runtime.network.bus_events import MEMBER, STRANGER, RecordingHandler, until
 
 LIMIT = 500_000
-MEMBER, STRANGER = "a" * 40, "b" * 40
 MESSAGE = Publish(None, [(b"channel", b"x" * 100_000)])
-
-
-class RecordingHandler:
-    """Records the events of the bus."""
-
-    def __init__(self, members: int = 2) -> None:
-        self.members = members
-        self.events: list[Event] = []
-        self.dropped = self.turns = 0
-
-    def cluster_event(self, event: Event) -> None:
-        self.events.append(event)
-
-    def cluster_events(self, events: Iterable[Event]) -> None:
-        self.events += events
-        self.turns += 1
-
-    def count_link_over_limit(self) -> None:
-        self.dropped += 1
-
-    def is_member(self, node_id: str) -> bool:
-        return node_id == MEMBER
-
-    def count_members(self) -> int:
-        return self.members
 
 
 def accept(bus: Bus) -> socket.socket:
@@ -63,12 +37,6 @@ def from_node(node_id: str, payload_size: int) -> bytes:
         node_id, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True
     )
     return encode(Publish(header, [(b"channel", bytes(payload_size))]))
-
-
-async def until(fact: Callable[[], bool]) -> None:
-    with trio.fail_after(10):
-        while not fact():
-            await trio.lowlevel.checkpoint()
 
 
 async def test_the_kernel_probes_an_inbound_link() -> None:

@@ -20,7 +20,7 @@ from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.heartbeat import Heartbeat
 from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.runtime.system import let_links_read
-from tests.unit.runtime.network.test_cluster_bus import RecordingHandler, until
+from tests.unit.runtime.network.bus_events import RecordingHandler, until
 
 NODE = "a" * 40
 HEADER = Header(NODE, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True)

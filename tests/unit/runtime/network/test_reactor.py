@@ -22,32 +22,15 @@ from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs import stepping
-from shoal.node.server.server import Server
 from shoal.node.server.state.session import CREDIT_BYTES
 from shoal.type_kit.nodes import Node
 from tests.unit.garbage import ids_of_old_objects
+from tests.unit.runtime.reactor_parts import NoEffects, new_server
 from tests.unit.server.client import Client
 
 builtin_commands.load()
 
 Connect = Callable[[], trio.SocketStream]
-
-
-class NoEffects:
-    """A node that has no effects to perform."""
-
-    def perform_effects(self) -> None:
-        return
-
-
-def new_server(config: Config | None = None) -> Server:
-    return Server(
-        config or Config(),
-        Random(1),
-        time.perf_counter_ns,
-        now_ms=time.time_ns() // 1_000_000,
-        run_id="0" * 40,
-    )
 
 
 WITH_EPOLL = pytest.param(

@@ -11,7 +11,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.process import clock
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
-from tests.unit.runtime.network.test_reactor import NoEffects
+from tests.unit.runtime.reactor_parts import NoEffects
 
 HOUR_MS = 3_600_000
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shoal.node.resp.parser import CommandParser
-from shoal.node.server.clients.client_list import flags_of
-from tests.unit.server.client import Client, World, fields
+from tests.unit.server.client import World, fields
+from tests.unit.server.clients.blocking import say, waiting
 
 UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 
@@ -19,20 +19,6 @@ def world():
 @pytest.fixture
 def writer(world):
     return world.client()
-
-
-def say(client: Client, *args: str | int) -> None:
-    """Send a command without reading its reply."""
-    client.send(" ".join(map(str, args)).encode() + b"\r\n")
-
-
-def waiting(world: World, *args: str | int) -> Client:
-    """A new client that is blocked in this command."""
-    client = world.client()
-    say(client, *args)
-    assert client.received() == []
-    assert flags_of(client.session) == "b"
-    return client
 
 
 def test_the_first_non_empty_key_is_popped_without_blocking(writer):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.server.client import World
-from tests.unit.server.clients.test_blocked_on_keys import waiting
+from tests.unit.server.clients.blocking import waiting
 
 KEY_GONE = GROUP_GONE = "NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option"
 

@@ -12,7 +12,7 @@ from shoal.cluster.state.saved import SavedConfig
 from shoal.node.server.cluster_wiring import join_cluster
 from tests.cluster.stage import STANDARD, A, B, C, D
 from tests.unit.server.client import NOW_MS, World
-from tests.unit.server.cluster.test_pubsub import Member
+from tests.unit.server.cluster.member import Member
 
 
 def test_packets_of_a_type_are_lost_while_the_filter_is_set() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.cluster.stage import A
-from tests.unit.server.cluster.test_pubsub import KEY, Member
+from tests.unit.server.cluster.member import KEY, Member
 
 
 def test_move_and_swapdb_name_cluster_mode_as_the_reason() -> None:

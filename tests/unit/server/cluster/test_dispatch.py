@@ -7,33 +7,12 @@ from hashlib import sha1
 import pytest
 
 from shoal.node.implementation import IS_COMPILED
-from tests.cluster.stage import A, B
-from tests.unit.server.cluster.test_pubsub import Member, channel_of
+from tests.unit.server.cluster.member import Counted
 
 BODY = """
 redis.call('set', KEYS[1], ARGV[1])
 return {redis.call('mget', KEYS[1], KEYS[1]), redis.call('del', KEYS[1])}
 """
-
-
-class Counted(Member):
-    """A member that counts the commands that Python dispatches."""
-
-    def __init__(self) -> None:
-        super().__init__(A)
-        self.python_calls = 0
-        dispatcher = self.server.dispatcher
-        execute = dispatcher.execute
-
-        def counted(session, argv):
-            self.python_calls += 1
-            execute(session, argv)
-
-        dispatcher.execute = counted
-        self.set_cluster_ok(True)
-        self.ours = channel_of(self, A, "ours")
-        self.also_ours = channel_of(self, A, "more")
-        self.theirs = channel_of(self, B, "theirs")
 
 
 @pytest.fixture

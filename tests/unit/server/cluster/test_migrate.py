@@ -11,7 +11,7 @@ from shoal.node.server.server import Server
 from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B, E
 from tests.unit.server.client import Client, World
-from tests.unit.server.cluster.test_pubsub import KEY, Member
+from tests.unit.server.cluster.member import KEY, Member
 
 
 @pytest.fixture

@@ -6,8 +6,7 @@ import pytest
 
 from tests.cluster.stage import D
 from tests.unit.server.client import Client, World
-from tests.unit.server.cluster.test_dispatch import Counted
-from tests.unit.server.cluster.test_pubsub import KEY, Member
+from tests.unit.server.cluster.member import KEY, Counted, Member
 
 DISCARDED = "EXECABORT Transaction discarded because of: "
 MALFORMED = DISCARDED + "invalid check condition syntax"

@@ -7,7 +7,7 @@ import pytest
 from shoal.node.server.clients.client_list import flags_of
 from tests.cluster.stage import A, B
 from tests.unit.server.client import World
-from tests.unit.server.cluster.test_pubsub import KEY, Member, channel_of
+from tests.unit.server.cluster.member import KEY, Member, channel_of
 
 EXEC_ABORTED = "EXECABORT Transaction discarded because of previous errors."
 

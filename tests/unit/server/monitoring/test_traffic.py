@@ -17,7 +17,7 @@ from shoal.node.server.monitoring.sampling import Sampler, keep_heaviest
 from tests.cluster.stage import SLOTS, A, D
 from tests.unit.allocations import traced
 from tests.unit.server.client import World, fields
-from tests.unit.server.cluster.test_pubsub import Member
+from tests.unit.server.cluster.member import Member
 
 SLOT = key_slot(b"b")
 """A slot of node A."""

@@ -9,7 +9,7 @@ import pytest
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.monitoring.info_sections import info_text
 from tests.unit.garbage import cyclic_garbage
-from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
+from tests.unit.server.replication.pair import Pair, contents, linked_pair
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_commands
 from tests.unit.server.client import Client
-from tests.unit.server.replication.test_replication import Pair, linked_pair
+from tests.unit.server.replication.pair import Pair, linked_pair
 
 ADDRESS = "127.0.0.1:50002"
 

@@ -16,7 +16,7 @@ from shoal.node.server.server import Server
 from shoal.node.server.state.effects import Shutdown
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.server.client import Client, SteppingClock, World
-from tests.unit.server.replication.test_replication import Pair, contents, linked_pair
+from tests.unit.server.replication.pair import Pair, contents, linked_pair
 
 SLOW = b"redis.call('incr', KEYS[1]) for i = 1, 400000 do end return redis.call('incr', KEYS[1])"
 EVAL = (b"EVAL", SLOW, b"1", b"count")

@@ -12,6 +12,7 @@ import pytest
 from shoal.node.resp.writer import encode_command
 from shoal.node.scripting import interpreter
 from tests.unit.server.client import Client, World
+from tests.unit.server.scripting.scripts import BOMBS
 
 WALK = """
 local found, seen = {}, {}
@@ -214,34 +215,6 @@ ESCAPES = (
     "return ('a'):gsub('a', '%2')",
     "return ('a'):rep(20):find(('a*'):rep(10) .. '(')",
 )
-
-BOMBS = (
-    "local function f(...) return f(1, ...) end return f()",
-    "return ('a'):rep(28):find(('a?'):rep(28) .. ('a'):rep(28) .. 'b')",
-    "return ('x'):rep(1e5):find('.-.-.-.-b')",
-    "return ('x'):rep(1e5):match('^(.*)(.*)(.*)b$')",
-    "return ('x'):rep(1e5):gsub('x*x*x*b', '')",
-    "for part in ('x'):rep(1e5):gmatch('.-.-.-b') do end",
-    "return (('x'):rep(1e5)):find(('x*'):rep(150) .. 'b')",
-    "local t = {} for i = 1, 1e5 do t[i] = i % 7 end while true do table.sort(t, function(a, b) return a < b end) end",
-    "while true do pcall(error) end",
-    "while true do pcall(string.rep) end",
-    "while true do coroutine.wrap(function() end)() end",
-    "local c = coroutine.wrap(function() while true do coroutine.yield() end end) while true do c() end",
-    "local c c = coroutine.create(function() coroutine.resume(c) while true do end end) coroutine.resume(c)",
-    "coroutine.wrap(function() coroutine.wrap(function() end)() while true do end end)()",
-    "coroutine.wrap(function() while true do end end)()",
-    "xpcall(function() while true do end end, function() while true do end end)",
-    "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do pcall(function() return t[1] end) end",
-    "repeat local ok = pcall(redis.call, 'ping') until false",
-    "return loadstring('while true do end')()",
-    "for i = 1, math.huge do end",
-    "while true do cjson.decode(cjson.encode({1, 2, {3}})) end",
-    "return ('x'):gsub('x', function() while true do end end)",
-    "table.sort({3, 1, 2}, function() while true do end end)",
-    "return setmetatable({}, {__index = function() while true do end end}).x",
-)
-"""Scripts that run until they are killed."""
 
 
 ATTEMPTS = 10

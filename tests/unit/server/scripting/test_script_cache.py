@@ -3,38 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
-from hashlib import sha1
 
 import pytest
 
 from shoal.node.server.scripting.script_cache import KEPT_FROM_EVAL
 from tests.unit.server.client import World, fields
-
-Ask = Callable[..., object]
-
-
-def script(number: int) -> tuple[str, str]:
-    """A script and its digest."""
-    text = f"return {number}"
-    return text, sha1(text.encode()).hexdigest()
-
-
-def kept(ask: Ask, numbers: range | list[int]) -> object:
-    return ask("SCRIPT", "EXISTS", *[script(number)[1] for number in numbers])
-
-
-def evict(ask: Ask) -> tuple[object, ...]:
-    """Send scripts, three more than are kept, and use two of the first in between."""
-    ask("SCRIPT", "LOAD", script(0)[0])
-    for number in range(1, KEPT_FROM_EVAL + 1):
-        ask("EVAL", script(number)[0], 0)
-    ask("EVALSHA", script(1)[1], 0)
-    ask("EVAL", script(2)[0], 0)
-    before = kept(ask, range(KEPT_FROM_EVAL + 1))
-    for number in range(KEPT_FROM_EVAL + 1, KEPT_FROM_EVAL + 4):
-        ask("EVAL", script(number)[0], 0)
-    return before, kept(ask, range(8)), ask("EVALSHA", script(3)[1], 0)
+from tests.unit.server.scripting.scripts import evict, kept, script
 
 
 @pytest.mark.slow

@@ -9,8 +9,7 @@ import pytest
 
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import Client, World
-
-ENDLESS = "while true do end"
+from tests.unit.server.scripting.scripts import command, spin
 
 
 @pytest.fixture
@@ -21,18 +20,6 @@ def world() -> World:
 @pytest.fixture
 def client(world: World) -> Client:
     return world.client()
-
-
-def spin(world: World, client: Client, script: str = ENDLESS) -> None:
-    """Start a long script and let it become busy."""
-    world.timer.step_us = 6_000_000
-    client.send(command("EVAL", script, "0"))
-    assert client.received() == []
-    world.timer.step_us = 0
-
-
-def command(*args: str) -> bytes:
-    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w.encode()) for w in args)
 
 
 def test_a_script_is_kept_under_its_digest_until_it_is_flushed(client: Client) -> None:
