@@ -7,21 +7,13 @@ from collections import Counter
 import pytest
 
 from shoal.node.runtime.idle_mode import QUIET_MS
+from tests.sim.idle_nodes import rests, until_all_rest
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.nodes.node import Node
 
 KEY = tag_of(0)
 TIMEOUT_MS = 15_000
 SLACK_MS = 30
 """For the network."""
-
-
-def rests(node: Node) -> bool:
-    return node.process.runtime.idle_mode.is_quiescent
-
-
-def until_all_rest(cluster: Cluster) -> None:
-    cluster.run_until(lambda: all(map(rests, cluster.alive)), "all nodes rest")
 
 
 def resting_cluster(replicas: tuple[int, ...] = (1, 0, 0), **directives: object) -> Cluster:

@@ -7,14 +7,9 @@ import pytest
 
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
+from tests.sim.single_shard.shard import wait_until_all_vote
 
 DIRECTIVES = {"cluster_replicas_vote": True, "cluster_durable_replicas": 1, "cluster_node_timeout": 15_000}
-
-
-def wait_until_all_vote(cluster: Cluster) -> None:
-    groups = (frozenset(node.id for node in cluster.nodes),)
-    cluster.run_until(lambda: all(node.view.voters.groups == groups for node in cluster.nodes), "all vote")
-    cluster.run_until(cluster.is_settled, "the shard is whole")
 
 
 def wait_for_successor(cluster: Cluster) -> Node:

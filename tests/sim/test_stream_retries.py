@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.durable.test_durable import KEY, SLOT, cut_replication, durable_cluster, send
+from tests.sim.durable.durable_shard import KEY, SLOT, cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster
 
 ADD = ("XADD", KEY, "IDMP", "producer", "message", "*", "f", "v")

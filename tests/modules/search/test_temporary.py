@@ -6,7 +6,7 @@ import pytest
 
 from tests.modules.search.support import Searcher
 from tests.sim.plain.plain_cluster import PlainCluster
-from tests.sim.shard_queries.test_search import definitions, filled, stop, wait_for
+from tests.sim.shard_queries.indexed_cluster import definitions, filled, stop, wait_for
 
 CREATE = "FT.CREATE i TEMPORARY 2 PREFIX 1 doc: SCHEMA color TAG"
 

@@ -11,7 +11,7 @@ from shoal.plugin import KeyIndex
 from shoal.type_kit.nodes import Node
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies
-from tests.sim.durable.test_durable import durable_cluster
+from tests.sim.durable.durable_shard import durable_cluster
 from tests.sim.nodes.cluster import Cluster, tag_of
 
 RULE = [

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from shoal.cluster.slots import key_slot
-from tests.sim.durable.test_durable import KEY, add_replica, durable_cluster, send
+from tests.sim.durable.durable_shard import KEY, add_replica, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node
 from tests.sim.single_shard.shard import Shard

@@ -6,7 +6,7 @@ from hiredis import ReplyError
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import MessageType
 from shoal.node.server.durable import confirmations
-from tests.sim.durable.test_durable import (
+from tests.sim.durable.durable_shard import (
     KEY,
     SLOT,
     add_replica,
@@ -15,15 +15,11 @@ from tests.sim.durable.test_durable import (
     first_read,
     send,
     serving,
+    set_mode,
     wait_for_members,
 )
 
 LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
-
-
-def set_mode(cluster, needed, *nodes):
-    for node in nodes:
-        cluster.ask(node, "CONFIG", "SET", "cluster-durable-replicas", needed)
 
 
 # --- stale views ---------------------------------------------------------------------------------------

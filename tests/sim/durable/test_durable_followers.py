@@ -4,8 +4,14 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.durable import followers
-from tests.sim.durable.test_durable import KEY, cut_replication, durable_cluster, first_read, wait_for_members
-from tests.sim.durable.test_durable_corners import set_mode
+from tests.sim.durable.durable_shard import (
+    KEY,
+    cut_replication,
+    durable_cluster,
+    first_read,
+    set_mode,
+    wait_for_members,
+)
 
 
 def restart_without_directive(node):

@@ -4,7 +4,7 @@ import pytest
 
 from shoal.node.server.cluster.outage import GRACE_MS
 from shoal.node.server.commands.monitoring.info_sections import info_text
-from tests.sim.durable.test_durable import (
+from tests.sim.durable.durable_shard import (
     KEY,
     SLOT,
     cut_replication,

@@ -4,7 +4,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.node.server.commands.monitoring.info_sections import info_text
-from tests.sim.durable.test_durable import KEY, cut_replication, durable_cluster, send
+from tests.sim.durable.durable_shard import KEY, cut_replication, durable_cluster, send
 
 pytestmark = pytest.mark.smoke
 

@@ -4,26 +4,20 @@ from copy import deepcopy
 
 import pytest
 
-from tests.sim.durable.test_durable import (
+from tests.sim.durable.durable_shard import (
+    ALWAYS,
+    EVERYSEC,
     KEY,
+    SNAPSHOTS,
     add_replica,
     cut_replication,
     durable_cluster,
     first_read,
     send,
     serving,
+    shut_down,
     wait_for_members,
 )
-
-ALWAYS = {"appendonly": True, "appendfsync": "always"}
-EVERYSEC = {"appendonly": True, "appendfsync": "everysec"}
-SNAPSHOTS = {"save": ((3600, 1),)}
-
-
-def shut_down(cluster, *nodes):
-    for node in nodes:
-        node.terminate()
-    cluster.run_until(lambda: not any(node.is_alive for node in nodes), "they have stopped")
 
 
 def is_complete_after_start(cluster, node):

@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 from hiredis import ReplyError
 
+from tests.sim.failover.restarts import LONGER_THAN_THE_WAIT_MS
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
-
-LONGER_THAN_THE_WAIT_MS = 8 * NODE_TIMEOUT_MS
 
 
 def cluster_with_keys(replicas, **directives):

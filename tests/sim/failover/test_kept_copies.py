@@ -6,10 +6,16 @@ from itertools import count
 
 import pytest
 
-from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.persistence.rdb_loader import RdbLoader
-from tests.sim.failover.test_empty_restarts import LONGER_THAN_THE_WAIT_MS
-from tests.sim.failover.test_shard_data import FILES, SNAPSHOT, each_kind_of_file, fill, lose_data_files
+from tests.sim.failover.restarts import (
+    FILES,
+    SNAPSHOT,
+    each_kind_of_file,
+    fill,
+    kept_key_counts,
+    restart_empty_and_serve,
+    stop,
+    wait_for_sync,
+)
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.unit.server.client import fields
 
@@ -26,41 +32,10 @@ def cut_off(cluster, replica):
     cluster.network.cut(others, [replica.host])
 
 
-def stop(cluster, node):
-    node.terminate()
-    cluster.run_until(lambda: not node.is_alive, "the node stops")
-
-
-def restart_empty_and_serve(cluster, primary, new_keys=0):
-    primary.kill()
-    lose_data_files(primary)
-    primary.start()
-    cluster.run(LONGER_THAN_THE_WAIT_MS)
-    cluster.run_until(lambda: primary.view.state_ok and not primary.view.refuses_psync, "it gives up")
-    if new_keys:
-        fill(cluster, primary, 1, new_keys)
-
-
 def lose_the_primary_during_a_cut(cluster, primary, replica, new_keys=0):
     cut_off(cluster, replica)
     restart_empty_and_serve(cluster, primary, new_keys)
     cluster.network.heal()
-
-
-def wait_for_sync(cluster, primary, replica):
-    ours, theirs = replica.server.replication.history, primary.server.replication.history
-    cluster.run_until(lambda: ours.replid == theirs.replid and cluster.is_settled(), "the replica has synced")
-
-
-def kept_key_counts(node):
-    counts = []
-    for name, file in sorted(node.storage.files.items()):
-        if ".kept-" in name and name[-1].isdigit():
-            loader = RdbLoader(Keyspace(1))
-            loader.feed(bytes(file.data))
-            assert loader.reader.finished
-            counts.append(loader.loaded)
-    return counts
 
 
 def status(cluster, node):

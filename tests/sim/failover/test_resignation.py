@@ -1,110 +1,30 @@
 """A primary that is alive but cannot serve: a broken disk, or a script that never ends."""
 
-import errno
-from itertools import count
-
 import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.bus.messages import MessageType, Ping
 from shoal.node.runtime.disk import aof
-from shoal.node.server.jobs.schedule import Schedule
-from shoal.node.server.state.context import CannotContinue
-from tests.sim.durable.test_durable import KEY, cut_replication, send, wait_for_members
-from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
+from tests.sim.durable.durable_shard import KEY, cut_replication, send
+from tests.sim.failover.unfit_primary import (
+    ENDLESS,
+    IO_ERROR,
+    SHAPES,
+    assert_nothing_happens,
+    break_nodes_conf,
+    fill_disk,
+    fill_disks,
+    logged,
+    primaries,
+    run_script,
+    start,
+)
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import BUS_PORT
-from tests.sim.nodes.process import Killed
 
 ALLOWANCE_MS = 9 * NODE_TIMEOUT_MS
-IO_ERROR = OSError(errno.EIO, "Input/output error")
-ENDLESS = "while true do end"
 WRITE = "redis.call('SET', KEYS[1], 'half')"
-SHAPES = {
-    "three shards": {"others": (0, 0)},
-    "durable": {"others": (0, 0), "cluster_durable_replicas": 1},
-    "single shard": {"others": (), "cluster_single_shard": True, "cluster_replicas_vote": True},
-    "durable single shard": {
-        "others": (),
-        "cluster_single_shard": True,
-        "cluster_replicas_vote": True,
-        "cluster_durable_replicas": 1,
-    },
-}
 every_shape = pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
-
-
-def start(replicas=2, others=(0, 0), **directives):
-    """Returns the cluster and the nodes of its first shard, which has one key."""
-    directives = {"appendonly": True, "busy_reply_threshold": 10, **directives}
-    cluster = Cluster(1, (replicas, *others), **directives)
-    shard = cluster.shards[0]
-    if directives.get("cluster_durable_replicas"):
-        wait_for_members(cluster, shard)
-    if directives.get("cluster_replicas_vote"):
-        cluster.run_until(lambda: all(len(node.view.voter_ids) > 2 for node in shard), "the replicas vote")
-    cluster.ask(shard[0], "SET", KEY, "before")
-    cluster.run(500)
-    return cluster, *shard
-
-
-def fill_disk(node):
-    """As on a real disk, each nodes.conf makes room for the next."""
-    storage, nodes_file = node.storage, node.process.runtime.nodes_file
-    save = nodes_file.save
-
-    def save_in_place(saved, *, fsync):
-        free_bytes, storage.free_bytes = storage.free_bytes, None
-        try:
-            save(saved, fsync=fsync)
-        finally:
-            storage.free_bytes = free_bytes
-
-    storage.free_bytes, nodes_file.save = 0, save_in_place
-
-
-def break_nodes_conf(cluster, node):
-    node.nodes_conf.error = IO_ERROR
-    cluster.ask_all(node, [("CLUSTER", "SAVECONFIG")])
-
-
-def fill_disks(cluster, primary, *others):
-    """Returns once a write has failed to reach their AOFs. It is acknowledged all the same."""
-    for node in (primary, *others):
-        fill_disk(node)
-    cluster.ask(primary, "SET", KEY, "last")
-    cluster.run(10)
-    assert all(node.server.aof.error for node in (primary, *others))
-
-
-def run_script(cluster, node, *commands):
-    """Until the script is suspended, each reading of the node's clock adds a millisecond."""
-    extra_ms = 0
-
-    def clock_ns():
-        nonlocal extra_ms
-        extra_ms += not node.server.suspension.is_suspended
-        return (cluster.scheduler.now + extra_ms) * 1_000_000
-
-    def stop(place, error):
-        assert isinstance(error, CannotContinue)
-        node.log(str(error))
-        node.exit()
-        raise Killed
-
-    def resume_now_and_then():
-        if next(turns) % 50 == 0:  # each slice of the script takes real time
-            type(suspension).resume(suspension)
-
-    suspension, turns = node.server.suspension, count()
-    node.clock_ns, node.server.context.stop, suspension.resume = clock_ns, stop, resume_now_and_then
-    node.server.jobs = Schedule(node.server.gates, node.server._list_jobs())  # with this `resume`
-    client = send(cluster, node, *commands)
-    assert node.server.scripts.busy is not None
-    return client
-
-
-def primaries(nodes):
-    return [node for node in nodes if node.is_alive and node.server.is_primary]
 
 
 def successor_among(cluster, nodes):
@@ -114,19 +34,8 @@ def successor_among(cluster, nodes):
     return successor
 
 
-def logged(cluster, text):
-    return [line for line in cluster.log if text in line]
-
-
 def events(node):
     return [entry.note.text for entry in node.cluster.machine.history.since(0)]
-
-
-def assert_nothing_happens(cluster, primary, duration_ms=8 * NODE_TIMEOUT_MS):
-    epoch = primary.view.current_epoch
-    cluster.run(duration_ms)
-    assert primary.server.is_primary and primary.view.current_epoch == epoch
-    assert not logged(cluster, "Manual failover")
 
 
 # --- disks -----------------------------------------------------------------------------------------------

@@ -6,9 +6,17 @@ import pytest
 
 from shoal.cluster.bus.messages import MessageFlag
 from shoal.cluster.state.context import Context
-from tests.sim.durable.test_durable import KEY, cut_replication, first_read, serving
-from tests.sim.durable.test_durable_restarts import ALWAYS, EVERYSEC, SNAPSHOTS, shut_down
-from tests.sim.failover.test_resignation import IO_ERROR
+from tests.sim.durable.durable_shard import (
+    ALWAYS,
+    EVERYSEC,
+    KEY,
+    SNAPSHOTS,
+    cut_replication,
+    first_read,
+    serving,
+    shut_down,
+)
+from tests.sim.failover.unfit_primary import IO_ERROR
 from tests.sim.nodes.cluster import Cluster, tag_of
 
 LONG_MS = 30_000

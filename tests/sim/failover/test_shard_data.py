@@ -2,22 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
-
+from tests.sim.failover.restarts import (
+    each_kind_of_file,
+    fill,
+    lose_data_files,
+    restarts_with_its_shards_data,
+)
 from tests.sim.nodes.cluster import Cluster, tag_of
-
-SNAPSHOT = {"save": ((3600, 1),)}
-FILES = {
-    "snapshot": SNAPSHOT,
-    "aof": {"appendonly": True},
-    "aof of commands": {"appendonly": True, "aof_use_rdb_preamble": False},
-}
-each_kind_of_file = pytest.mark.parametrize("files", FILES.values(), ids=FILES)
-
-
-def fill(cluster, primary, slot, count):
-    writes = [("SET", f"{tag_of(slot)}{number}", "kept") for number in range(count)]
-    assert cluster.ask_all(primary, [*writes, ("WAIT", 1, 100)])[0] == "OK"
 
 
 def move_slot(cluster, slot, source, target):
@@ -28,22 +19,6 @@ def move_slot(cluster, slot, source, target):
     for node in (target, source):
         cluster.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
     cluster.run(1000)
-
-
-def restarts_with_its_shards_data(cluster, replica):
-    """What the node concludes from its files alone."""
-    cluster.run(200)
-    replica.kill()
-    conclusions = []
-    replica.on_start = lambda node: conclusions.append(node.cluster.machine._context.has_shard_data)
-    replica.start()
-    cluster.run_until(lambda: conclusions, "the node has loaded its files")
-    assert replica.view.myself.is_replica
-    return conclusions[0]
-
-
-def lose_data_files(node):
-    node.storage.files = {"nodes.conf": node.storage.files["nodes.conf"]}
 
 
 def test_a_replica_takes_over_with_a_snapshot_of_which_most_keys_have_migrated():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.settings import Layout
-from tests.sim.durable.test_durable import cut_replication, send
+from tests.sim.durable.durable_shard import cut_replication, send
 from tests.sim.layout_runs.old_volumes import (
     MODES,
     copy_volume,

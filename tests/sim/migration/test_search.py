@@ -8,7 +8,7 @@ from hiredis import ReplyError
 from shoal.node.modules.search.schema import dropping
 from shoal.node.replication import psync_client
 from shoal.node.server.jobs import index_filling, stepping
-from tests.sim.migration.test_databases import HOME, MOVING, DatabaseMove
+from tests.sim.migration.database_move import HOME, MOVING, DatabaseMove
 from tests.sim.nodes.links import HandedBack
 
 CREATE, COUNT = "FT.CREATE i SCHEMA t TEXT", "FT.SEARCH i tea LIMIT 0 0"

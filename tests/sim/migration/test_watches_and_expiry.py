@@ -8,7 +8,7 @@ from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.dataset.observers import Change, KeyObserver
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.state.effects import SendToPeer
-from tests.sim.migration.test_databases import IN_HOME, MOVING, DatabaseMove
+from tests.sim.migration.database_move import IN_HOME, MOVING, DatabaseMove
 from tests.sim.nodes.client import Client
 from tests.sim.plain.plain_cluster import C, PlainCluster, PlainConnection
 

@@ -6,8 +6,7 @@ from shoal.node.server.clients import nacks
 from shoal.node.server.plain import client as plain_client
 from shoal.node.server.plain.client import PlainClient
 from tests.sim.plain.plain_cluster import PlainCluster
-from tests.sim.plain.test_lifetimes import all_replies, send
-from tests.sim.plain.test_limits import take_nothing
+from tests.sim.plain.raw_clients import all_replies, send, take_nothing
 
 MIB = 1 << 20
 

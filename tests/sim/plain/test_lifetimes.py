@@ -8,19 +8,8 @@ from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.server.plain import link
 from tests.sim.nodes.node import BUS_PORT, PORT
 from tests.sim.plain.plain_cluster import A, B, PlainCluster, PlainConnection
+from tests.sim.plain.raw_clients import all_replies, send
 from tests.sim.single_shard.shard import CLOSED
-
-
-def send(client, lines, *, then_eof=False):
-    client._client.send(*[line.split() for line in lines.split(";")])
-    if then_eof:
-        client._client.socket.half_close()
-
-
-def all_replies(cluster, client):
-    cluster.run_until(lambda: not client.is_open, "the node closes the connection")
-    return client.drain()
-
 
 # Each of these makes the writes of database 1 wait, and returns what ends the wait.
 

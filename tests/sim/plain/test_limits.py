@@ -4,6 +4,7 @@ from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.plain.link_pool import IDLE_MS
 from shoal.node.server.plain.pipelines import MAX_REPLY_BYTES, MAX_REQUESTS
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
+from tests.sim.plain.raw_clients import take_nothing
 from tests.sim.single_shard.shard import CLOSED
 
 
@@ -51,10 +52,6 @@ def test_no_link_outlives_its_use():
     cluster.run(2 * IDLE_MS + 2000)
     assert sum(map(cluster.links_on, cluster.nodes)) == 0
     assert cluster.plain()("INCR", A) == 1
-
-
-def take_nothing(data):
-    raise BlockingIOError
 
 
 def test_large_replies_do_not_pile_up_for_a_client_that_does_not_read():

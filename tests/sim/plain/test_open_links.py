@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.slots import home_slot, key_slot
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
-from tests.sim.plain.test_limits import take_nothing
+from tests.sim.plain.raw_clients import take_nothing
 
 
 def with_open_links(cluster, database=0):

@@ -13,15 +13,8 @@ from shoal.node.server.conditions.condition import Stops
 from shoal.node.server.conditions.reporting import active_conditions
 from shoal.node.server.conditions.table import CONDITIONS
 from shoal.node.server.metrics.readiness import why_not_ready
-from tests.sim.durable.test_durable import KEY, cut_replication, send
-from tests.sim.failover.test_resignation import (
-    ENDLESS,
-    break_nodes_conf,
-    fill_disks,
-    logged,
-    run_script,
-    start,
-)
+from tests.sim.durable.durable_shard import KEY, cut_replication, send
+from tests.sim.failover.unfit_primary import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
 from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
@@ -30,7 +23,7 @@ from tests.sim.nodes.gray_faults import crash_in_a_loop, hang_disk
 from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
 from tests.sim.reasons.asking import run_remedy, why
-from tests.sim.reasons.test_rollouts import filled, replicas
+from tests.sim.reasons.clusters import filled, replicas
 
 SCENARIOS = []
 

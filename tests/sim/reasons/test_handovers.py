@@ -2,17 +2,11 @@
 
 import pytest
 
-from tests.sim.durable.test_durable import KEY, cut_replication
-from tests.sim.failover.test_resignation import assert_nothing_happens, logged, primaries, start
+from tests.sim.durable.durable_shard import KEY, cut_replication
+from tests.sim.failover.unfit_primary import assert_nothing_happens, logged, primaries, start
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import PORT
-
-
-def restart_cut_off(cluster, primary, meanwhile=lambda: None):
-    primary.kill()
-    meanwhile()
-    cluster.network.cut([primary.host], [node.host for node in cluster.nodes if node is not primary], PORT)
-    primary.start()
+from tests.sim.reasons.clusters import restart_cut_off, sharing
 
 
 def assert_replaced(cluster, replicas, value="before"):
@@ -22,10 +16,6 @@ def assert_replaced(cluster, replicas, value="before"):
     assert logged(cluster, "to take over, because")
     assert cluster.ask(successor, "GETSET", KEY, "after") == value
     return successor
-
-
-def sharing(**directives):
-    return start(cluster_shared_state=True, cluster_fast_failover="no", **directives)
 
 
 @pytest.mark.parametrize("durable", [0, 1])

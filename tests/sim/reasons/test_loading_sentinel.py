@@ -5,7 +5,7 @@ from random import Random
 from shoal.node.server.cluster_wiring import recall_shard
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
-from tests.sim.failover.test_resignation import SHAPES, start
+from tests.sim.failover.unfit_primary import SHAPES, start
 
 ADDRESS = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"
 

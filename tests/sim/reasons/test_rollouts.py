@@ -4,33 +4,12 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.settings import Layout
-from shoal.node.server.metrics.readiness import why_not_ready
-from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
-
-SLOTS = 0, 8000, 16383
-
-
-def unready(fleet):
-    return {node: why for node in fleet.alive if (why := why_not_ready(node.server))}
+from tests.sim.reasons.clusters import SLOTS, filled, replicas, unready
 
 
 def wait_until_ready(fleet):
     fleet.run_until(lambda: not unready(fleet), "all are ready", every_ms=2)
-
-
-def filled(layout, spares=0, **directives):
-    directives = {"appendonly": True, "cluster_require_full_coverage": False, **directives}
-    fleet = Fleet(0, layout.nodes + spares, layout, **directives).settle()
-    for slot in SLOTS:
-        fleet.ask(fleet.owner_of(slot), "SET", tag_of(slot), "value")
-    fleet.run(200)
-    assert not unready(fleet)
-    return fleet
-
-
-def replicas(fleet):
-    return [node for node in fleet.alive if node.view.myself.is_replica]
 
 
 @pytest.mark.parametrize("durable", [0, 1])

@@ -12,8 +12,16 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.voters.keepers import is_in_force
 from tests.processes.fleet import SECRET
-from tests.sim.failover.test_kept_copies import kept_key_counts, restart_empty_and_serve, stop, wait_for_sync
-from tests.sim.failover.test_shard_data import FILES, fill, lose_data_files, restarts_with_its_shards_data
+from tests.sim.failover.restarts import (
+    FILES,
+    fill,
+    kept_key_counts,
+    lose_data_files,
+    restart_empty_and_serve,
+    restarts_with_its_shards_data,
+    stop,
+    wait_for_sync,
+)
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.network import Network
 from tests.sim.nodes.node import BUS_PORT, PORT, Node

@@ -13,10 +13,10 @@ from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.jobs.stepping import Stepping
 from tests.modules.search.small_steps import use_small_steps
-from tests.sim.durable.test_durable import cut_replication, durable_cluster, send
+from tests.sim.durable.durable_shard import cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.shard_queries.test_queries import open_slot
-from tests.sim.shard_queries.test_search import COUNT, CREATE, documents, filled
+from tests.sim.shard_queries.commands import open_slot
+from tests.sim.shard_queries.indexed_cluster import COUNT, CREATE, documents, filled
 from tests.unit.server.client import World
 
 SIZE = 200

@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import chain
 
 import pytest
-from hiredis import ReplyError
 
 from shoal import plugin
 from shoal.node.server.cluster.shard_queries import scope
-from tests.sim.durable.test_durable import cut_replication, durable_cluster, send
+from tests.sim.durable.durable_shard import cut_replication, durable_cluster, send
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
+from tests.sim.shard_queries.commands import error_of, open_slot
 
 pytestmark = pytest.mark.smoke
 
@@ -43,17 +43,6 @@ def filled(replicas=(0, 0, 0), **directives):
         cluster.ask_all(cluster.owner_of(slot), [("SET", f"{tag_of(slot)}{name}", 1) for name in "abc"])
     cluster.run(50)
     return cluster
-
-
-def error_of(cluster, node, *command):
-    (reply,) = cluster.ask_all(node, [command])
-    assert isinstance(reply, ReplyError), reply
-    return str(reply)
-
-
-def open_slot(cluster, slot, source, target):
-    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
-    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
 
 
 def test_every_node_answers_for_all_shards_and_in_order():

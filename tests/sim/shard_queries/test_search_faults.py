@@ -13,7 +13,7 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.node.server.cluster.shard_queries.scope import Scope
-from tests.sim.durable.test_durable import wait_for_members
+from tests.sim.durable.durable_shard import wait_for_members
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 from tests.sizes import SEARCH_SEEDS

@@ -10,7 +10,7 @@ from shoal.cluster.slots import key_slot
 from shoal.node.modules.search.spelling import spreading, stamps
 from shoal.node.modules.search.spelling.dictionaries import Dictionaries
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.shard_queries.test_search import stop
+from tests.sim.shard_queries.indexed_cluster import stop
 from tests.unit.server.client import World
 
 

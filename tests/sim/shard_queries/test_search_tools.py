@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from shoal.cluster.slots import key_slot
 from tests.sim.plain.plain_cluster import KEYS, PlainCluster
-from tests.sim.shard_queries.test_queries import error_of
-from tests.sim.shard_queries.test_search import COUNT, CREATE, filled, wait_for
+from tests.sim.shard_queries.commands import error_of
+from tests.sim.shard_queries.indexed_cluster import COUNT, CREATE, filled, wait_for
 
 
 def by_name(words):

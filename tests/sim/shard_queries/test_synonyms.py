@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.modules.search.cluster import synonyms
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.shard_queries.test_search import stop
+from tests.sim.shard_queries.indexed_cluster import stop
 
 CREATE = "FT.CREATE", "i", "SCHEMA", "t", "TEXT"
 

@@ -92,3 +92,10 @@ class Sharing(Cluster):
             "all nodes are equal",
             patience_ms=PATIENCE_MS + 1000 * self.nodes[0].server.config.repl_timeout,
         )
+
+
+LOAD = ("FUNCTION", "LOAD", library("lib"))
+
+
+def has_all(node: Node) -> bool:
+    return users_of(node) == {"app"} and set(libraries_of(node)) == {"lib"}

@@ -6,14 +6,8 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.nodes.node import PORT, Node
-from tests.sim.shared_state.sharing import APP, libraries_of, library, users_of
-
-LOAD = ("FUNCTION", "LOAD", library("lib"))
-
-
-def has_all(node: Node) -> bool:
-    return users_of(node) == {"app"} and set(libraries_of(node)) == {"lib"}
+from tests.sim.nodes.node import PORT
+from tests.sim.shared_state.sharing import APP, LOAD, has_all, libraries_of, users_of
 
 
 def test_a_change_waits_for_the_founding():

@@ -71,3 +71,9 @@ class Connection:
     @property
     def is_open(self) -> bool:
         return self._client.socket.is_open
+
+
+def wait_until_all_vote(cluster: Cluster) -> None:
+    groups = (frozenset(node.id for node in cluster.nodes),)
+    cluster.run_until(lambda: all(node.view.voters.groups == groups for node in cluster.nodes), "all vote")
+    cluster.run_until(cluster.is_settled, "the shard is whole")

@@ -7,11 +7,10 @@ import pytest
 from shoal.node.server.cluster.outage import GRACE_MS
 from shoal.node.server.cluster.single_shard.command_check import JUST_DEMOTED_MS
 from shoal.node.server.metrics.readiness import why_not_primary
-from tests.sim.durable.test_durable import wait_for_members
+from tests.sim.durable.durable_shard import wait_for_members
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import PORT
-from tests.sim.single_shard.shard import CLOSED, Shard
-from tests.sim.test_single_shard import wait_until_all_vote
+from tests.sim.single_shard.shard import CLOSED, Shard, wait_until_all_vote
 
 SHORT_MS = NODE_TIMEOUT_MS + GRACE_MS
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.single_shard.sentinel_replies import as_map, place
 from tests.sim.single_shard.shard import Shard
 
 pytestmark = pytest.mark.smoke
@@ -12,14 +13,6 @@ pytestmark = pytest.mark.smoke
 @pytest.fixture
 def shard() -> Shard:
     return Shard(cluster_sentinel_name="jobs")
-
-
-def as_map(words: list[str]) -> dict[str, str]:
-    return dict(zip(words[::2], words[1::2], strict=True))
-
-
-def place(node) -> str:
-    return f"{node.host} {node.address[1]}"
 
 
 def test_each_node_names_the_primary_its_replicas_and_the_other_nodes(shard) -> None:

@@ -11,8 +11,8 @@ from shoal.cluster.health import reports
 from shoal.cluster.slots import SLOT_COUNT
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
+from tests.sim.single_shard.sentinel_replies import as_map, place
 from tests.sim.single_shard.shard import Shard
-from tests.sim.single_shard.test_sentinel import as_map, place
 
 FAILOVER = ("SENTINEL", "FAILOVER", "mymaster")
 

@@ -10,8 +10,8 @@ from shoal.node.server.server_session import SentinelSession
 from tests.sim.nodes.client import Client
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.process import Stream
+from tests.sim.single_shard.sentinel_replies import as_map, place
 from tests.sim.single_shard.shard import CLOSED, Connection, Shard
-from tests.sim.single_shard.test_sentinel import as_map, place
 
 PORT = 26379
 
