@@ -6,10 +6,10 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.topology import discovery, names
+from tests.sim.conditions.asking import why
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
-from tests.sim.reasons.asking import why
 
 KEY = tag_of(0)
 FORCED_FIX = "fix", "--yes", "--fix-with-unreachable-primaries"

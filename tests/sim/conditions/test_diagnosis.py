@@ -9,13 +9,13 @@ from shoal.node.server.conditions import reporting
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
+from tests.sim.conditions.asking import why
+from tests.sim.conditions.clusters import filled, replicas, restart_cut_off, sharing
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import logged, start
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.tool import run_tool
-from tests.sim.reasons.asking import why
-from tests.sim.reasons.clusters import filled, replicas, restart_cut_off, sharing
 
 GIVE_UP = "--fix-with-unreachable-primaries"
 

@@ -4,8 +4,8 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.settings import Layout
+from tests.sim.conditions.clusters import SLOTS, filled, replicas, unready
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.reasons.clusters import SLOTS, filled, replicas, unready
 
 
 def wait_until_ready(fleet):

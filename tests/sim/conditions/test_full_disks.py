@@ -3,9 +3,9 @@
 import pytest
 
 from shoal.cluster.settings import Layout
+from tests.sim.conditions.clusters import filled
 from tests.sim.failover.unfit_primary import assert_nothing_happens
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.reasons.clusters import filled
 
 KEY = tag_of(0)
 

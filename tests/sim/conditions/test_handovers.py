@@ -2,11 +2,11 @@
 
 import pytest
 
+from tests.sim.conditions.clusters import restart_cut_off, sharing
 from tests.sim.durable.durable_shard import KEY, cut_replication
 from tests.sim.failover.unfit_primary import assert_nothing_happens, logged, primaries, start
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import PORT
-from tests.sim.reasons.clusters import restart_cut_off, sharing
 
 
 def assert_replaced(cluster, replicas, value="before"):

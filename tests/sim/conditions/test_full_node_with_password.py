@@ -4,8 +4,8 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.client import Credentials
+from tests.sim.conditions.asking import why
 from tests.sim.nodes import tool
-from tests.sim.reasons.asking import why
 from tests.sim.shared_state.sharing import Sharing
 
 

@@ -4,12 +4,12 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.node.server.conditions import reporting
+from tests.sim.conditions.asking import explain, run_remedy, why
+from tests.sim.conditions.clusters import filled
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import start
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.tool import run_tool
-from tests.sim.reasons.asking import explain, run_remedy, why
-from tests.sim.reasons.clusters import filled
 
 FIRST_KEY = tag_of(0)
 FORCE = ("--fix-with-unreachable-primaries", "--yes")

@@ -1,4 +1,4 @@
-"""Each reason is provoked. The node and `shoal why` report it, and after the printed cure all is served.
+"""Each condition is provoked. The node and `shoal why` report it, and the printed remedy restores service.
 
 A scenario yields its cluster and the node, and gets the printed advice. Then it does what that says.
 """
@@ -13,6 +13,8 @@ from shoal.node.server.conditions.condition import Stops
 from shoal.node.server.conditions.reporting import active_conditions
 from shoal.node.server.conditions.table import CONDITIONS
 from shoal.node.server.metrics.readiness import why_not_ready
+from tests.sim.conditions.asking import run_remedy, why
+from tests.sim.conditions.clusters import filled, replicas
 from tests.sim.durable.durable_shard import KEY, cut_replication, send
 from tests.sim.failover.unfit_primary import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
 from tests.sim.layout_runs import old_volumes
@@ -22,8 +24,6 @@ from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.gray_faults import crash_in_a_loop, hang_disk
 from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
-from tests.sim.reasons.asking import run_remedy, why
-from tests.sim.reasons.clusters import filled, replicas
 
 SCENARIOS = []
 
