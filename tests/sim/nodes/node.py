@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 from shoal.cluster.state.view import ClusterView
+from shoal.node import builtin_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.effects import Shutdown
 from tests.sim.nodes.network import Network
@@ -85,6 +86,7 @@ class Node:
         self._log.append(f"{self.network.scheduler.now} {self} {text}")
 
     def start(self) -> None:
+        builtin_commands.load()  # before the Config, because the modules declare directives
         self.network.power_on(self.host)
         self.process = Process(self, Config(**self._directives), Random(self._rng.getrandbits(64)))
         self.server, self.is_alive = self.process.server, True

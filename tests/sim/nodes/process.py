@@ -13,7 +13,6 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
-from shoal.node import builtin_commands
 from shoal.node.runtime.cluster_node import ClusterNodeRuntime
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
@@ -63,7 +62,6 @@ class Process:
     runtime: _Runtime
 
     def __init__(self, node: Node, config: Config, rng: Random) -> None:
-        builtin_commands.load()
         self.node, self.scheduler = node, node.network.scheduler
         self.is_alive, self.is_paused = True, False
         self.is_blocked = False
