@@ -28,6 +28,7 @@ from shoal.cluster.events import HealthChanged
 from shoal.cluster.failover import manual_failover, successors, voting
 from shoal.cluster.failover.context import FailoverContext, Resignation
 from shoal.cluster.health import reports
+from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health, Report
 from shoal.cluster.state.history import Kind
@@ -48,7 +49,7 @@ def advance(context: FailoverContext) -> None:
     me = context.myself
     if me.is_replica or context.awaits_first_replica:
         context.awaits_first_replica = me.is_replica or not any(node.reports_sync for node in me.replicas)
-    if not (context.why_not_serving and context.myself.owns_slots):
+    if not (context.why_not_serving and (me.owns_slots or handoffs.paused_slots(context.view))):
         context.resignation = None
         return
     if (state := context.resignation) is None:

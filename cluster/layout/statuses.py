@@ -42,13 +42,15 @@ def collect(context: Context, own_status: NodeStatus) -> Statuses:
 def current(context: Context, node: Node) -> NodeStatus | None:
     """Return a working peer's status, unless it disagrees with us about the spec, its role or its slots.
 
-    In that case, either the status or our view is stale, and no step may rest on it.
+    In that case, either the status or our view is stale, and no step may rest on it. The exception is
+    a migrating primary with a disk fault. It cannot announce a claim that it cannot save, and needs a spare.
     """
     status = _last_received(context, node)
     if status is None or not node.is_working or node.spec != context.view.spec:
         return None
-    matches_view = status.primary == _primary_id(node) and status.slot_count == node.slot_count
-    return status if matches_view else None
+    may_have_unsaved_claim = status.is_busy and node.id in status.stalled
+    slots_match = status.slot_count == node.slot_count or may_have_unsaved_claim
+    return status if slots_match and status.primary == _primary_id(node) else None
 
 
 def _last_received(context: Context, node: Node) -> NodeStatus | None:

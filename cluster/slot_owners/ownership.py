@@ -402,10 +402,16 @@ def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None
     Why it matters: we would keep our outdated keys for ever, and a repair would merge them back.
     The rule: once our primary has no slots, we follow a newer owner that announces our shard id. That holds
     whatever role we take our primary to have, so no error about it can leave us behind.
+    In a durable shard's first import, a replica follows the elected successor whose term it has promised.
+    That node has no slots yet, and claims none until a replica has confirmed them.
     """
+    view = context.view
     former = context.myself.shard_primary
+    is_importing_replica = context.myself.is_replica and handoffs.recorded_slots(view, Stage.ACCEPTED)
+    has_our_promise = context.terms is not None and sender.is_primary and view.promised_term.node == sender.id
+    leads = sender.owns_slots or (is_importing_replica and has_our_promise)
     is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
-    if is_replaced and sender.owns_slots and shard_id == context.myself.shard_id:
+    if is_replaced and leads and shard_id == context.myself.shard_id:
         _follow_new_owner(context, sender)
         open_slots.update_marks(context, sender, sender.slot_bits)
 

@@ -3,7 +3,9 @@
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_owners.handoffs import recorded_slots
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.handoff_records import Stage
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
@@ -139,6 +141,23 @@ def test_a_spare_that_cannot_reach_the_primary_does_not_block_another():
     replica.kill()
     fleet.run(3 * TIMEOUT_MS)
     assert accepts_writes(fleet)
+
+
+@pytest.mark.parametrize("stage", [Stage.LEAVING, Stage.ACCEPTED])
+def test_a_target_whose_disk_hangs_in_its_first_handoff_is_replaced(stage):
+    def has_reached_stage():
+        return any(recorded_slots(node.view, stage) for node in fleet.nodes)
+
+    fleet, source, _ = start("1 1", 3)
+    writers = Writers(fleet)
+    fleet.set_layout(Layout(2, 1))
+    fleet.run_until(has_reached_stage, "the handoff has begun", every_ms=1)
+    (handoff,) = source.view.handoffs.values()
+    repair = gray_faults.hang_disk(next(node for node in fleet.nodes if node.id == handoff.peer))
+    fleet.run_until(lambda: fleet.slot_counts() == [8192, 8192], "the slots have moved")
+    repair()
+    fleet.settle()
+    writers.check(is_durable=True)
 
 
 def test_a_long_sync_is_progress():
