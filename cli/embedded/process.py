@@ -257,6 +257,24 @@ class NodeProcess:
         for process in processes:
             process.call(*command)
 
+    def call_pipelined(self, commands: Sequence[Command]) -> list[Frame]:
+        """Run a pipeline on the connection of `call`, which stays logged in if a test disables its user.
+
+        All commands run, even after one has failed. Raises Error.
+        """
+        self.call("PING")  # reconnects if necessary
+        replies: list[Frame] = []
+        with self._lock, public_errors(), ExitStack() as on_failure:
+            client = self._client
+            assert client is not None
+            on_failure.callback(client.close)  # its replies may still be on the way
+            for start in range(0, len(commands), _BATCH):
+                batch = commands[start : start + _BATCH]
+                client.send(*batch)
+                replies += (client.receive() for _ in batch)
+            on_failure.pop_all()
+            return [reply.checked() for reply in replies]
+
     def call_many(self, commands: Sequence[Command], *, plain: bool = False) -> list[Frame]:
         """Run a pipeline on a connection of its own. Raises Error."""
         replies: list[Frame] = []

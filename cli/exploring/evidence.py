@@ -11,6 +11,7 @@ from shoal.cli.exploring.commands import all_keys, pattern_of
 from shoal.cli.exploring.runs import Cause, Injection, Run, Step
 
 FLUSHES = ("FLUSHALL", "FLUSHDB")
+_DELETES = ("DEL", "UNLINK")
 
 
 @dataclass(frozen=True)
@@ -90,18 +91,23 @@ def _count(steps: Iterable[Step]) -> Counter[object]:
 def lost_ttls(trial: Trial, run: Run) -> list[str]:
     """List the keys that a run leaves without a TTL, although the clean run gives them one."""
     clean = trial.clean
-    last_seen = dict(_ttl_sightings(clean.steps)) | clean.observation.has_ttl
+    hit = run.hit
+    if hit is None:
+        return []
+    clean_steps, clean_ttls = _until_flush(clean, trial.target)
+    last_seen = dict(_ttl_sightings(clean_steps)) | clean_ttls
     expected = {key for key, has_ttl in last_seen.items() if has_ttl}
     if run.failure is not None:
         expected &= _given_ttl_by_call(clean, trial.target)
     # A key with a random name is known only by its pattern.
     persistent_patterns = {pattern_of(key) for key, has_ttl in last_seen.items() if not has_ttl}
     patterns = set(map(pattern_of, expected)) - persistent_patterns
-    return [
-        key
-        for key in _left_without_ttl(run)
-        if key in expected or (key not in last_seen and pattern_of(key) in patterns)
-    ]
+    _, ttls = _until_flush(run, hit)
+    left = {key for key, has_ttl in ttls.items() if not has_ttl}
+    left |= _cleaned_up_without_ttl(run, hit) - _cleaned_up_without_ttl(clean, trial.target)
+    return sorted(
+        key for key in left if key in expected or (key not in last_seen and pattern_of(key) in patterns)
+    )
 
 
 def _given_ttl_by_call(clean: Run, target: Step) -> set[str]:
@@ -128,10 +134,18 @@ def _ttl_sightings(steps: Sequence[Step]) -> list[tuple[str, bool]]:
     return sightings
 
 
-def _left_without_ttl(run: Run) -> list[str]:
-    """List the persistent keys at the end of a run, or at the flush with which its test cleans up."""
-    hit = run.hit
-    for step in run.after(hit) if hit else ():
+def _until_flush(run: Run, start: Step) -> tuple[Sequence[Step], dict[str, bool]]:
+    """Return the steps before the next flush or the end of the run, and whether each key then has a TTL.
+
+    What follows a flush may be another test, which uses the same keys differently.
+    """
+    for step in run.after(start):
         if step.command.name in FLUSHES:
-            return sorted(step.command.persistent)
-    return sorted(key for key, has_ttl in run.observation.has_ttl.items() if not has_ttl)
+            return run.before(step), dict(_ttl_sightings([step]))
+    return run.steps, run.observation.has_ttl
+
+
+def _cleaned_up_without_ttl(run: Run, start: Step) -> set[str]:
+    """Return the persistent keys that the test itself deletes after a step. In production, they stay."""
+    own = (step.command for step in run.after(start) if step.site and step.site.is_test)
+    return {key for command in own if command.name in _DELETES for key in command.persistent}

@@ -12,7 +12,7 @@ from shoal.cli.exploring.commands import fingerprint, show
 from shoal.cli.exploring.evidence import FLUSHES, Trial
 from shoal.cli.exploring.findings import Outcome, Result, Skipped, Verdict
 from shoal.cli.exploring.kinds import Judgment, Kind
-from shoal.cli.exploring.runs import LOST_REPLY, Injection, Run, Step
+from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
 DEFAULT_LIMIT = 20
 """How many faults of each kind a test gets."""
@@ -151,13 +151,13 @@ class Exploration:
         trial = self._inject(target)
         if trial is None:
             return
-        judgment = kind.judge(trial)
+        judgment = _judge(kind, trial)
         outcome = self._describe(kind, trial, judgment)
         if judgment.verdict.is_finding:
             if self._skip_if_known(outcome.identity):
                 return
             second = self._inject(target) if self.check_clean(self._subject.run(None)) else None
-            if second is not None and kind.judge(second).verdict is judgment.verdict:
+            if second is not None and _judge(kind, second).verdict is judgment.verdict:
                 self._reported.add(outcome.identity)
             else:
                 outcome.verdict = Verdict.UNSTABLE
@@ -208,6 +208,10 @@ class Exploration:
             headline=f"{place}: {judgment.verdict} after {kind.name} ({option})",
             report="\n".join(f"{label + ':':<12}{text}" for label, text in rows.items() if text),
         )
+
+
+def _judge(kind: Kind, trial: Trial) -> Judgment:
+    return Judgment(Verdict.INCONCLUSIVE) if trial.cause is Cause.SKIP else kind.judge(trial)
 
 
 def _is_same_command(planned: Step, hit: Step) -> bool:

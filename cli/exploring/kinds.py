@@ -87,13 +87,20 @@ def _judge_lost_reply(trial: Trial) -> Judgment:
     return _judge_broken_connection(trial)
 
 
-def _follows_a_command(run: Run, step: Step) -> bool:
+def _is_worth_closing(run: Run, step: Step) -> bool:
+    """Whether the command is the application's read, or follows another one of its call.
+
+    A lost reply already reaches the error handler of a call's first write.
+    """
+    if step.site is not None and not step.site.is_test and not step.command.writes:
+        return True
     return any(each.command.exposed_to for each in run.earlier_in_call(step))
 
 
 def _judge_close(trial: Trial) -> Judgment:
-    """Judge a break before a command. Before an EXPIRE it outlasts the retries, so the call must fail."""
-    if trial.hit.command.name in _EXPIRES:
+    """Judge a break before a command. Before a key's first EXPIRE it outlasts the retries."""
+    command = trial.hit.command
+    if command.name in _EXPIRES and not command.volatile:
         if trial.cause is Cause.HANG:
             return Judgment(Verdict.INCONCLUSIVE)
     elif _failed_after_retry(trial) and repeated_earlier_write(trial):
@@ -253,7 +260,7 @@ def _judge_lost_write(trial: Trial) -> Judgment:
 
 KINDS = (
     Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, max_similar=None),
-    Kind("close", "Closed at", _judge_close, _follows_a_command, options={"outage_for": _EXPIRES}),
+    Kind("close", "Closed at", _judge_close, _is_worth_closing, options={"outage_for": _EXPIRES}),
     Kind("noscript", "NOSCRIPT", _judge_noscript),
     Kind("expire", "Expired at", _judge_expiry, lambda run, step: _first_look(run, step) is not None),
     Kind(

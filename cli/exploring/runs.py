@@ -90,6 +90,8 @@ class Cause(Enum):
     CRASH = auto()
     """A programming error in the application, such as a TypeError."""
     HANG = auto()
+    SKIP = auto()
+    """The test has skipped itself, so its assertions have not run."""
     EXIT_STATUS = auto()
     """A command has failed, for any of the other causes."""
 

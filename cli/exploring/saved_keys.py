@@ -112,4 +112,7 @@ def _names(process: NodeProcess, number: int) -> list[bytes]:
 
 
 def _call(process: NodeProcess, number: int, commands: Sequence[Command]) -> list[Frame]:
-    return process.call_many([("SELECT", number), *commands], plain=bool(number and process.plain_port))[1:]
+    selected = [("SELECT", number), *commands]
+    if number and process.plain_port:
+        return process.call_many(selected, plain=True)[1:]
+    return process.call_pipelined([*selected, ("SELECT", 0)])[1:-1]

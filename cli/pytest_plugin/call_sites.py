@@ -31,6 +31,7 @@ from shoal.cli.exploring.runs import CallSite, SourceLine, Step
 _CLIENTS = ("redis", "valkey")
 _SEND = "send_packed_command"
 _PLUMBING = frozenset({"shoal", "anyio", "trio", "gevent", "hypothesis", "pluggy", "_pytest", "wrapt"})
+_EVENT_LOOP = ("asyncio.base_events", "asyncio.runners")
 _STANDARD_LIBRARY = os.path.dirname(os.__file__)
 _UNITTEST_HOOKS = ("setUp", "tearDown", "asyncSetUp", "asyncTearDown")
 
@@ -194,14 +195,20 @@ class Tracer:
 
 
 def _stack_up_to_test(frames: Frames) -> list[FrameType]:
-    """List the callers from the client outwards, as far as the test or the start of the thread or task."""
+    """List the callers from the client outwards, as far as the test or the start of the thread or task.
+
+    A test that only runs the event loop is not the caller of a task: the application may have created that.
+    """
     stack = []
+    is_in_task = False
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and _package_of(frame) not in ("_pytest", "pluggy"):
-        if not _is_plumbing(frame):
+        if _is_plumbing(frame):
+            is_in_task |= frame.f_globals.get("__name__") in _EVENT_LOOP
+        elif frames.is_test(frame):
+            return stack if is_in_task else [*stack, frame]
+        else:
             stack.append(frame)
-            if frames.is_test(frame):
-                break
         frame = frame.f_back
     return stack
 

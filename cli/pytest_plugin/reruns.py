@@ -30,6 +30,7 @@ from shoal.cli.pytest_plugin.rerun_threads import RerunThreads, blocked_clients
 
 _HANG_SIGNAL = "SIGURG"
 """Applications and pytest-timeout use SIGALRM. This one is ignored by default, so it may come late."""
+_SKIPPED = Failure(Cause.SKIP, "the test was skipped")
 
 
 class RepeatableTest:
@@ -46,6 +47,8 @@ class RepeatableTest:
         self._first_teardown: pytest.TestReport | None = None
         self._is_set_up = True
         self._has_failed_run = False
+        self._usual_crash_sites: set[str] = set()
+        """The lines at which threads crash without a fault."""
         self._tracer = tracer
         self._threads = threads
         self._frames = Frames(item.config.rootpath, item)
@@ -139,7 +142,9 @@ class RepeatableTest:
             run = self._current = Run()
             if self._set_up().passed:
                 with self.calling(injection):
-                    self._phase("call")
+                    report = self._phase("call")
+                crash = self._new_crash(thread_failures, injection)
+                run.failure = run.failure or crash or (_SKIPPED if report.skipped else None)
             if not stays_set_up:
                 self._tear_down()
             if run.failure is not None:
@@ -150,6 +155,13 @@ class RepeatableTest:
                 )
                 self._threads.abandon(spared=self._blocked_at_start)
         return run
+
+    def _new_crash(self, thread_failures: list[Failure], injection: Injection | None) -> Failure | None:
+        """Return a thread's crash that no clean run has had. It counts even if the test passes."""
+        crashes = [each for each in thread_failures if each.cause is Cause.CRASH]
+        if injection is None:
+            self._usual_crash_sites.update(each.location for each in crashes)
+        return next((each for each in crashes if each.location not in self._usual_crash_sites), None)
 
     def finish(self) -> Run:
         """End with a clean run that is still set up, so that later tests find what they usually do."""

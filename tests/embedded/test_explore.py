@@ -152,6 +152,22 @@ def test_each_kind_finds_its_bugs_with_and_without_retries_and_none_after_the_fi
     assert not re.search(r"FAILED .*\[fixed|differs between runs", output), output
 
 
+def test_the_style_of_a_test_neither_hides_a_bug_nor_invents_one(tmp_path: Path) -> None:
+    shutil.copy(SUITES / "hidden_bugs.py", tmp_path)
+    output = run_suite(tmp_path, "hidden_bug_tests.py", "--shoal-faults=lost-reply,close -v", 1)
+    assert set(re.findall(r"^  .*: (.*) after (\S+) .*::test_(\w+)", output, re.MULTILINE)) == {
+        ("crash", "close", "fallback_of_a_read"),
+        ("crash", "lost-reply", "thread"),
+        ("wrong result", "lost-reply", "own_event_loop"),
+        ("lost TTL", "lost-reply", "own_cleanup"),
+        ("lost TTL", "close", "own_cleanup"),
+        ("lost TTL", "lost-reply", "default_user_disabled"),
+        ("lost TTL", "close", "default_user_disabled"),
+    }
+    assert re.search(r"inconclusive after .*test_skips_itself", output)
+    assert not re.search(r"test_renewed_ttl@|differs between runs", output)
+
+
 QUEUE = """
 def enqueue(redis, job):
     redis.rpush("jobs", job)

@@ -21,7 +21,7 @@ from shoal.node.server.state.session import Session
 
 _ALWAYS_ANSWERED = frozenset({"RESET", "CLIENT|REPLY", "MONITOR"})
 _OUTAGE_RETRIES = 25
-"""More than clients make by default: redis-py makes up to 10, and ioredis 20."""
+"""More than redis-py's default of 10. ioredis outlasts it, because it counts only failed reconnections."""
 
 
 @dataclass(frozen=True)
@@ -65,7 +65,7 @@ def _uses_data(state: FaultState, command: Command) -> bool:
 def _close(state: FaultState, fault: Fault, command: Command) -> bool:
     if state.outage is not None and state.outage.fault == fault:
         state.outage.retries_left -= 1
-    elif command.name in fault.outage_for:
+    elif command.name in fault.outage_for and not _has_volatile_key(state, command):
         state.outage = Outage(fault, command.argv, _OUTAGE_RETRIES)
     command.session.close_after_reply()
     return True

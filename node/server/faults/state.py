@@ -27,7 +27,7 @@ class Fault:
     error: str = ""
     delay_ms: int = 0
     outage_for: Sequence[str] = ()
-    """If a "close" hits a command with one of these names, the client's retries fail too."""
+    """If a "close" hits one of these commands, and its key has no TTL yet, the client's retries fail too."""
     spared: Sequence[str] = ()
     """The subscribers that "drop-subscribers" leaves alone, named as by `client_name`."""
 
