@@ -23,7 +23,7 @@ LIBRARY = b"library"
 
 
 class SharedLibraries:
-    """Ballots FUNCTION commands into shared changes, and keeps the loaded libraries equal to the records."""
+    """Turns FUNCTION commands into shared changes, and keeps the loaded libraries equal to the records."""
 
     def __init__(self, context: ServerContext, functions: Functions, propagation: Propagation) -> None:
         self._context = context

@@ -63,7 +63,7 @@ def edited_user(record: Record, configured: Value) -> Value:
 
 
 class SharedUsers:
-    """Ballots ACL commands into shared changes, and applies user records.
+    """Turns ACL commands into shared changes, and applies user records.
 
     `peer_logins` returns the logins that the other nodes have reported. See `Configured.newer_edit`.
     """
