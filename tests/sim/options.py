@@ -73,6 +73,7 @@ STORIES: dict[str, Callable[[Options], int]] = {
 GRAY_FAILURES: dict[str, Callable[[Options], int]] = {
     "broken_link": lambda options: 3,
     "broken_replication": lambda options: 3,
+    "broken_bus": lambda options: 2,
     "full_disk": lambda options: 3 if options.has_files else 1,
     "hung_disk": lambda options: 3 if options.has_files else 1,
     "crash_loop": lambda options: 2,

@@ -22,7 +22,7 @@ from tests.sim.checkers.diagnosis import check_named
 from tests.sim.liveness.probes import Probe, start_probes, stop_probes, unserved
 from tests.sim.liveness.reports import choose_entry, require_reported
 from tests.sim.nodes import gray_faults
-from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.node import BUS_PORT, PORT, Node
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -114,12 +114,15 @@ class GrayFailure:
             and self._has_votes_without(other)
             and (other not in linked or self._has_copies_without(node))
         )
-        if not (one_way and refuses):
+        if port != BUS_PORT and not (one_way and refuses):
             self._link = {node, other}
         self._repairs.append(gray_faults.break_link(node, other, port, one_way=one_way, refuses=refuses))
 
     def broken_replication(self, node: Node) -> None:
         self.broken_link(node, PORT)
+
+    def broken_bus(self, node: Node) -> None:
+        self.broken_link(node, BUS_PORT)
 
     def full_disk(self, node: Node) -> None:
         """With `appendfsync always`, the node exits at each write, and its supervisor restarts it."""
