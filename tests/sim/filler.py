@@ -19,7 +19,7 @@ KEYS = 48
 OTHER_KEYS_PER_FILLER = 9 if IS_COMPILED else 4
 """So many of the workload's keys take the room of one. That matters when one shard has all of them."""
 MIN_KEYS = KEYS * 2 // 3 if IS_COMPILED else KEYS // 2
-"""A full node has at least this many. The workload's keys take the rest, and are larger in pure Python."""
+"""A full node has at least this many, if the workload's keys leave room. They are larger in pure Python."""
 MAXMEMORY = (64 << 10) + KEYS * VALUE_BYTES
 SEND_BUFFER_BYTES = 4 * VALUE_BYTES
 """Much less than a full sync, so that a slow receiver holds up its sender."""
@@ -61,14 +61,20 @@ class FullNodes:
         evicted_before, held_before = self._before.get(process, (evicted, held))
         self._before[process] = evicted, held
         if not node.server.is_primary or process not in self._baselines:
-            room = KEYS - (len(node.server.keyspace) - held) // OTHER_KEYS_PER_FILLER
+            room = _room_for_filler(node)
             self._baselines[process] = evicted + max(held - room, 0), received  # its files may hold too much
         if evicted <= evicted_before:
             return
         self.evicted += evicted - evicted_before
-        if max(held, held_before) < MIN_KEYS:
+        if max(held, held_before) < min(MIN_KEYS, _room_for_filler(node)):
             raise Violation(f"{node} evicts although it has room: {held} of {KEYS} filler keys are left")
         evicted_then, received_then = self._baselines[process]
         count, written = evicted - evicted_then, received - received_then
         if (count - SLACK_KEYS) * VALUE_BYTES > MAX_EVICTED_SHARE * written:
             raise Violation(f"{node} evicts too much: {count} filler keys for {written} bytes")
+
+
+def _room_for_filler(node: Node) -> int:
+    """Estimate how many filler keys fit beside the workload's keys."""
+    other_keys = len(node.server.keyspace) - database_of(node).store.expiry_count
+    return KEYS - other_keys // OTHER_KEYS_PER_FILLER
