@@ -31,6 +31,11 @@ class RerunThreads:
         self._started: list[threading.Thread] = []
         self._abandoned: list[threading.Thread] = []
 
+    def running(self) -> list[threading.Thread]:
+        """List the threads that are alive, without those that failed runs have left, and without timers."""
+        threads = (each for each in threading.enumerate() if each not in self._abandoned)
+        return [each for each in threads if not isinstance(each, threading.Timer)]
+
     @contextmanager
     def tracking(self, on_error: Callable[[BaseException], None]) -> Iterator[None]:
         """Note the threads that start within the block, and report the exceptions that end any thread."""

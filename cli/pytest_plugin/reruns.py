@@ -2,7 +2,7 @@
 
 pytest's own protocol sets the test up and calls it, so that other plugins work as usual. The reruns come
 between that call and its report. They begin with a teardown and end after a call, so pytest's teardown
-finds the state that it expects. The fixtures of wider scopes stay throughout.
+finds the state that it expects. The fixtures of wider scopes stay, unless a fault has ended their thread.
 """
 
 from __future__ import annotations
@@ -51,6 +51,8 @@ class RepeatableTest:
         """The lines at which threads crash without a fault."""
         self._tracer = tracer
         self._threads = threads
+        self._shared_threads: list[threading.Thread] = []
+        """The threads that are older than the test's own fixtures."""
         self._frames = Frames(item.config.rootpath, item)
         self._function = item.obj
         self._instance = item.instance
@@ -76,6 +78,7 @@ class RepeatableTest:
         if self._keys is None:
             self._keys = SavedKeys()
             self._blocked_at_start = blocked_clients()
+            self._shared_threads = self._threads.running()
         else:
             self._keys.restore()
         self._has_keys = True
@@ -167,9 +170,21 @@ class RepeatableTest:
         """End with a clean run that is still set up, so that later tests find what they usually do."""
         self._collect_garbage()
         if not self._is_set_up:
-            self.run(None, stays_set_up=True)
+            run = self.run(None, stays_set_up=True)
+            if run.failure is not None and not all(each.is_alive() for each in self._shared_threads):
+                self._rebuild_all_fixtures()
             self._collect_garbage()
         return self._current
+
+    def _rebuild_all_fixtures(self) -> None:
+        """Bring back a shared worker that a fault has ended, because later tests need it too."""
+        self._is_set_up = False
+        with _time_limit(hang_timeout(self._first_seconds)):
+            self._phase("teardown", nextitem=None)
+        self._keys = None  # the new fixtures may store others
+        # The session's fixtures may take any time, so this set-up has no limit.
+        self._set_up()
+        self.run(None, stays_set_up=True)
 
     def _collect_garbage(self) -> None:
         """Close what failed runs have left open. pytest keeps the last exception for the debugger."""
@@ -225,9 +240,11 @@ def _time_limit(seconds: float) -> Iterator[None]:
             os.kill(os.getpid(), number)
 
     previous = signal.signal(number, interrupt)
-    threading.Thread(target=watch, name="shoal-explore", daemon=True).start()
+    watchdog = threading.Thread(target=watch, name="shoal-explore", daemon=True)
+    watchdog.start()
     try:
         yield
     finally:
         signal.signal(number, previous or signal.SIG_DFL)
         has_ended.set()
+        watchdog.join()

@@ -235,3 +235,9 @@ def test_a_session_that_explores_nothing_says_why(
 ) -> None:
     (tmp_path / "test_it.py").write_text("def test_it(): pass")
     assert message in run_pytest(tmp_path, "--shoal-explore", option, status=status)
+
+
+def test_a_shared_worker_that_a_fault_has_ended_is_back_for_the_next_test(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, "shared_worker.py", "-Werror", 0)
+    assert "Replies lost: 1." in output
+    assert "2 passed" in output
