@@ -199,7 +199,7 @@ def _stack_up_to_test(frames: Frames) -> list[FrameType]:
 
     A test that only runs the event loop is not the caller of a task: the application may have created that.
     """
-    stack = []
+    stack: list[FrameType] = []
     is_in_task = False
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and _package_of(frame) not in ("_pytest", "pluggy"):
