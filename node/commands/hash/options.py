@@ -30,13 +30,13 @@ TIME_WORDS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"P
 """For each option: milliseconds per unit, and whether it is relative to now."""
 
 
-def fields_of(words: Sequence[bytes]) -> Sequence[bytes]:
-    """Parse the trailing `FIELDS numfields field [field …]`."""
+def fields_of(words: Sequence[bytes], *, not_positive: str = NOT_POSITIVE) -> Sequence[bytes]:
+    """Parse the trailing `FIELDS numfields field [field …]`. Plug-ins may replace one error text."""
     if len(words) < 2 or words[0].upper() != b"FIELDS":
         raise CommandError("ERR Mandatory argument FIELDS is missing or not at the right position")
     number = parse_integer(words[1])
     if number is None or number < 1:
-        raise CommandError(NOT_POSITIVE)
+        raise CommandError(not_positive)
     if number != len(words) - 2:
         raise CommandError("ERR The `numfields` parameter must match the number of arguments")
     return words[2:]
