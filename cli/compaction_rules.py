@@ -37,7 +37,7 @@ class Rule(NamedTuple):
         return "TS.CREATERULE", *self[:2], "AGGREGATION", *self[2:]
 
 
-async def read_rules(link: Client) -> list[Rule]:
+async def read_compaction_rules(link: Client) -> list[Rule]:
     """Return the rules of the selected database."""
     if await link.call_many([("COMMAND", "INFO", "TS.INFO")]) == [[None]]:
         return []
@@ -75,8 +75,8 @@ def linked_keys(rules: Iterable[Rule]) -> list[list[bytes]]:
     return list(groups.values())
 
 
-class RuleCopier:
-    """Creates the rules that the cluster lacks, and records those that it refuses."""
+class CompactionRuleCopier:
+    """Creates the time series compaction rules that the cluster lacks, and records those that it refuses."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -10,7 +10,12 @@ from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryFile
 
-from shoal.cli.compaction_rules import RuleCopier, linked_keys, printed_if_interrupted, read_rules
+from shoal.cli.compaction_rules import (
+    CompactionRuleCopier,
+    linked_keys,
+    printed_if_interrupted,
+    read_compaction_rules,
+)
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
@@ -86,7 +91,7 @@ async def run_import(
         memory_check.require(printer, force=force)
         has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
         indexes = IndexCopier(cluster, printer, replace=options.replace)
-        rules = RuleCopier(cluster)
+        rules = CompactionRuleCopier(cluster)
         for each in transfers:
             if each.source in indexed:
                 await _select(cluster, link, each)
@@ -190,13 +195,16 @@ async def _import_keys(
     cluster: Cluster,
     link: Client,
     transfers: Sequence[Transfer],
-    rules: RuleCopier,
+    rules: CompactionRuleCopier,
     printer: Printer,
     options: MigrateOptions,
     *,
     copy: bool,
 ) -> Outcome:
-    """Copy or move the keys of all databases, each with its own journal."""
+    """Copy or move the keys of all databases, each with a journal from which a rerun resumes.
+
+    The keys pass through this process. `arrivals` lists those sent, to verify that the target has them.
+    """
     timeout = CALL_TIMEOUT + options.timeout_ms / 1000
     source = Source(link, timeout, options.batch_keys)
     target = Target(cluster, timeout)
@@ -230,7 +238,7 @@ async def _migrate_keys(
     cluster: Cluster,
     link: Client,
     transfers: Sequence[Transfer],
-    rules: RuleCopier,
+    rules: CompactionRuleCopier,
     printer: Printer,
     options: MigrateOptions,
     *,
@@ -253,7 +261,7 @@ async def _migrate_keys(
             await arrivals.begin()
             for each in transfers:
                 await link.select(each.source)
-                found = await read_rules(link)
+                found = await read_compaction_rules(link)
                 with printed_if_interrupted(() if copy else found, printer):
                     conflicts = await importer.send(each.target, progress)
                     await rules.copy(found, conflicts)
@@ -318,7 +326,7 @@ def _journal_path(folder: Path, import_id: str, cluster: Cluster) -> Path:
 
 
 async def _copy(
-    importers: Sequence[Importer], link: Client, copier: RuleCopier, printer: Printer, *, copy: bool
+    importers: Sequence[Importer], link: Client, copier: CompactionRuleCopier, printer: Printer, *, copy: bool
 ) -> None:
     """Copy the keys and the compaction rules of all databases."""
     with progress_for(printer, "Copying" if copy else "Moving") as progress:
@@ -328,7 +336,7 @@ async def _copy(
     for importer in importers:
         await importer.confirm(with_replicas=not copy)
         importer.list_arrivals()
-        rules = await read_rules(link)
+        rules = await read_compaction_rules(link)
         await copier.copy(rules, importer.conflicts)
         importer.linked = linked_keys(rules)
 

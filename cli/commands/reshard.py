@@ -15,7 +15,7 @@ from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.topology.databases import home_ranges, moving_databases
+from shoal.cli.topology.databases import home_slot_ranges, moving_databases
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.names import NodeNames
@@ -46,7 +46,7 @@ async def run_reshard(
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
         if databases:
-            ranges = home_ranges(view, databases)
+            ranges = home_slot_ranges(view, databases)
         if count is None and not ranges:
             count = int(_ask("How many slots do you want to move (from 1 to 16384)?", "--slots"))
         names = NodeNames(seed, credentials)

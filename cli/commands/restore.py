@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.backup_files import Snapshot, find_snapshots
-from shoal.cli.compaction_rules import RuleCopier, read_rules
+from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rules
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
@@ -286,7 +286,7 @@ class Restorer:
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
-        self.rules = RuleCopier(target.cluster)
+        self.rules = CompactionRuleCopier(target.cluster)
         self.indexes = IndexCopier(target.cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(
@@ -325,7 +325,7 @@ class Restorer:
 
     async def _copy_split_rules(self, source: Client) -> None:
         """Recreate the compaction rules that span two slots. The DUMP payloads carry all others."""
-        rules = await read_rules(source)
+        rules = await read_compaction_rules(source)
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
         await self.rules.copy(split, set(self.conflicts))
 

@@ -95,14 +95,14 @@ def _assign_addresses(
     printer: Printer,
 ) -> LocalCluster:
     """Return the stopped cluster at an address where its ports are free. Move it there if that is new."""
-    home = node_directory(directory, recorded.ports[0])
-    exposure = Exposure.of(recorded, home, command.directives, command.include_folder, credentials)
+    node_dir = node_directory(directory, recorded.ports[0])
+    exposure = Exposure.of(recorded, node_dir, command.directives, command.include_folder, credentials)
     cluster = choose_host(recorded, request.host, exposure)
     members = read_membership(directory, recorded)
     shift = request.port - cluster.ports[0] if request.port else 0
     shifted = shift_ports(cluster, shift)
     require_free_ports(shifted, [port + shift for port in members.ports], command.directives)
-    require_free_socket(effective_values(home, command.directives, command.include_folder))
+    require_free_socket(effective_values(node_dir, command.directives, command.include_folder))
     if cluster.formed and cluster.host != recorded.host:
         printer.step(f"Moving the {cluster.kind} from {recorded.host} to {cluster.host}")
         if not cluster.standalone:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import abandon, best_replica, has_copy, is_down
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, is_down
 from shoal.cli.observe.reading import Reading
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import duration, listing, slot_names
@@ -46,7 +46,7 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
         return
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
     is_quorum_down = len(voters) - len(down) < quorum
-    last_resort = abandon(survey) if is_quorum_down else None
+    last_resort = forced_repair(survey) if is_quorum_down else None
     evidence = [
         rule,
         f"No node reaches more than {max(reached.values())}",
@@ -118,7 +118,7 @@ def durable_shards(survey: Survey) -> Iterator[Finding]:
             problem.nodes,
             can_stop_cluster=problem.is_outage,
             safe_command=problem.safe_command,
-            last_resort=abandon(survey) if problem.lost else None,
+            last_resort=forced_repair(survey) if problem.lost else None,
         )
 
 
@@ -171,7 +171,7 @@ def _no_copy(survey: Survey, primary: Member, empty_replicas: list[Member]) -> F
         "Bring it back, or a replica that has its data." if is_lost else "Reconnect it.",
         [primary.id, *(replica.id for replica in empty_replicas)],
         can_stop_cluster=True,
-        last_resort=abandon(survey) if is_lost else None,
+        last_resort=forced_repair(survey) if is_lost else None,
     )
 
 
@@ -200,7 +200,7 @@ def _why_not_promoted(survey: Survey, primary: Member, replica: Member, reading:
         reason = "it has not won an election yet"
         advice = "Wait for the next attempt. It needs the votes of a majority."
         evidence += [refusal.text for refusal in refusals]
-        last_resort = abandon(survey) if refusals and is_down(survey, primary) else None
+        last_resort = forced_repair(survey) if refusals and is_down(survey, primary) else None
     summary = f"{replica} does not take over from {primary}: {reason}."
     nodes = [primary.id, replica.id]
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import abandon
+from shoal.cli.diagnosis.reachability import forced_repair
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.remedies import (
@@ -57,7 +57,7 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
     elif no_quorum := survey.root.conditions.get("no-record-quorum"):
         summary = "No migration can end, and no durable shard can fail over."
         advice = "Start or reconnect the missing keepers of the cluster record."
-        last_resort = abandon(survey) if down_among(survey.topology, no_quorum.nodes) else None
+        last_resort = forced_repair(survey) if down_among(survey.topology, no_quorum.nodes) else None
     elif _is_migrating(survey):
         summary, advice = _STATES["changing"]
         evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import abandon, best_replica, is_down
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair, is_down
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.topology.conditions import Condition
 from shoal.cli.topology.remedies import node_command, shell_command
@@ -109,5 +109,5 @@ def _advise_on_empty_primary(survey: Survey, primary: Member, finding: Finding) 
         finding,
         advice="Start its replicas, which may have the last copy.",
         nodes=[primary.id, *missing],
-        last_resort=abandon(survey, also_lost=primary.slots),
+        last_resort=forced_repair(survey, also_lost=primary.slots),
     )

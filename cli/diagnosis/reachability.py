@@ -56,7 +56,7 @@ def best_replica(survey: Survey, primary: Member) -> Member | None:
     return survey.members[replicas[0].id] if replicas else None
 
 
-def abandon(survey: Survey, *, also_lost: int = 0) -> LastResort:
+def forced_repair(survey: Survey, *, also_lost: int = 0) -> LastResort:
     """Return the forced repair, with all that it would lose. It acts on every shard whose primary is down."""
     lost_slots = survey.uncovered | also_lost
     for owner in survey.owners:

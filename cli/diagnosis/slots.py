@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import abandon, is_down
+from shoal.cli.diagnosis.reachability import forced_repair, is_down
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
@@ -67,7 +67,7 @@ def uncovered_slots(survey: Survey) -> Iterator[Finding]:
         )
         yield replace(finding, advice=advice)
     elif has_absent_nodes or (survey.keeps_layout and not survey.owners):
-        yield replace(finding, advice="Start the nodes that had them.", last_resort=abandon(survey))
+        yield replace(finding, advice="Start the nodes that had them.", last_resort=forced_repair(survey))
     elif survey.owners:
         yield replace(finding, advice="Assign an owner.", safe_command=_fix_command(survey))
     else:

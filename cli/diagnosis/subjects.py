@@ -13,7 +13,7 @@ from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.observe.databases import DatabaseRow, database_rows
 from shoal.cli.observe.survey import Member, Survey
 from shoal.cli.observe.wording import listing, slot_names
-from shoal.cli.topology.databases import home_ranges, name_databases
+from shoal.cli.topology.databases import home_slot_ranges, name_databases
 from shoal.cli.topology.single_shard import failover_warnings, growth_facts
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -104,8 +104,10 @@ def names_unlisted_node(survey: Survey, text: str, kind: str | None) -> bool:
 
 def _key_subject(survey: Survey, text: str, database: int) -> Subject:
     if database in survey.topology.whole_databases:
-        home = _database_subject(survey, str(database))
-        return replace(home, kind="key", facts=[f'The key "{text}" lives with its database.', *home.facts])
+        subject = _database_subject(survey, str(database))
+        return replace(
+            subject, kind="key", facts=[f'The key "{text}" lives with its database.', *subject.facts]
+        )
     slot = key_slot(os.fsencode(text))
     where = " In database 0, that decides its shard." if survey.topology.whole_databases else ""
     return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])
@@ -137,12 +139,13 @@ def _place_of(row: DatabaseRow) -> str:
 
 
 def _database_subject(survey: Survey, text: str) -> Subject:
+    """Describe a database, given as "3" or "db3". One above 0 lives on the owner of its home slot."""
     if not (found := _DATABASE.fullmatch(text) or _DATABASE.fullmatch(f"db{text}")):
         raise CliError(f"{text!r} is not a database; give its number")
     if int(found[1]) == 0 and survey.topology.whole_databases:
         spread = "Database 0 is spread over all shards. Each key lives with its own slot."
         return replace(_cluster_subject(survey), facts=[spread])
-    ((slot, _),) = home_ranges(survey.topology, [int(found[1])])
+    ((slot, _),) = home_slot_ranges(survey.topology, [int(found[1])])
     (row,) = (row for row in database_rows(survey) if row.slot == slot)
     owner = survey.owner_of(slot)
     facts = [_place_of(row), *([_role(survey, owner)] if owner else []), *_migrations_of(survey, slot)]

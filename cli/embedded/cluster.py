@@ -162,9 +162,9 @@ class ClusterNodes(NodeGroup):
 
     def primary_of_database(self, db: int = FIRST_DATABASE) -> Node:
         """Like `primary_of`, for all keys of a database above 0."""
-        return self._owner_of(self._home_of(db))
+        return self._owner_of(self._home_slot_of(db))
 
-    def _home_of(self, db: int) -> int:
+    def _home_slot_of(self, db: int) -> int:
         """Return the home slot of a database: the slot whose owner stores all its keys."""
         state = self._process_of(self.plain_node).info("CLUSTER", "INFO")
         databases = int(state.get("cluster_databases", 1))
@@ -414,7 +414,7 @@ class Cluster(ClusterNodes):
         """Move slots, the slots of keys, and whole databases to a primary. Waits until the cluster is ok."""
         if isinstance(keys, str | bytes) or isinstance(slots, int) or isinstance(databases, int):
             raise TypeError('slots, keys and databases are collections, such as range(100) or ["key"]')
-        wanted = sorted({*slots, *map(_slot_of, keys), *map(self._home_of, databases)})
+        wanted = sorted({*slots, *map(_slot_of, keys), *map(self._home_slot_of, databases)})
         if not wanted or wanted[0] < 0 or wanted[-1] >= SLOT_COUNT:
             raise ValueError(f"give keys, databases, or slots from 0 to {SLOT_COUNT - 1}")
         self._require_full_connectivity()

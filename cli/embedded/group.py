@@ -242,11 +242,12 @@ class NodeGroup(CommandFaults):
                 process.apply()
 
     def _new_process(self, home: Path, address: Address | str, defaults: Config) -> NodeProcess:
-        place: Config = (
+        """Configure a node with the directory `home`, without starting it. The user's directives win."""
+        listener: Config = (
             {"port": 0, "unixsocket": address} if isinstance(address, str) else {"port": address.port}
         )
         login = dict.fromkeys(("requirepass", "masterauth"), self._password) if self._password else {}
-        own = render({**_DEFAULTS, **defaults, **place, **login, "logfile": home / LOG_FILE})
+        own = render({**_DEFAULTS, **defaults, **listener, **login, "logfile": home / LOG_FILE})
         return NodeProcess(home, address, self._password, own | self._directives)
 
     @abstractmethod

@@ -214,21 +214,21 @@ def choose_command(
         settings |= single_shard_settings(cluster, directory)
     if cluster.plain_port:
         settings |= PLAIN_DIRECTIVES
-    home = _first_home(directory, cluster)
-    directives = with_absolute_files(request.directives, home)
+    node_dir = _first_node_dir(directory, cluster)
+    directives = with_absolute_files(request.directives, node_dir)
     if request.node_timeout is not None:
         directives = [f"--{NODE_TIMEOUT}", str(request.node_timeout), *directives]
     remembers = cluster.formed and not request.forget_directives
     directives = merge(cluster.directives if remembers else (), directives)
     include_folder = choose_include_folder(cluster, directives)
-    has_plug_ins = plug_ins.DIRECTIVE in effective_values(home, directives, include_folder)
+    has_plug_ins = plug_ins.DIRECTIVE in effective_values(node_dir, directives, include_folder)
     python_path = plug_ins.search_path(cluster.python_path if remembers and has_plug_ins else ())
     return ServerCommand(find_server(request.server), directives, settings, python_path, include_folder)
 
 
 def require_in_effect(request: UpRequest, cluster: LocalCluster, command: ServerCommand) -> None:
     """Raise CliError if the nodes of a running cluster were not started as `request` asks."""
-    values = effective_values(_first_home(Path(cluster.directory), cluster), ())
+    values = effective_values(_first_node_dir(Path(cluster.directory), cluster), ())
     has_other_directives = not are_same(command.directives, cluster.directives)
     has_other_timeout = request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(
         request.node_timeout
@@ -242,7 +242,7 @@ def require_in_effect(request: UpRequest, cluster: LocalCluster, command: Server
         )
 
 
-def _first_home(directory: Path, cluster: LocalCluster) -> Path:
+def _first_node_dir(directory: Path, cluster: LocalCluster) -> Path:
     return node_directory(directory, cluster.ports[0])
 
 

@@ -28,8 +28,8 @@ def role_of(info: Mapping[str, str]) -> str:
 
 def configured_values(directory: Path, cluster: LocalCluster) -> dict[str, str]:
     """The directives with which the first node starts."""
-    home = node_directory(directory, cluster.ports[0])
-    return effective_values(home, cluster.directives, cluster.include_folder)
+    node_dir = node_directory(directory, cluster.ports[0])
+    return effective_values(node_dir, cluster.directives, cluster.include_folder)
 
 
 def url_of(directory: Path, cluster: LocalCluster) -> str | None:

@@ -73,16 +73,16 @@ def values_of(directives: Sequence[str]) -> dict[str, str]:
     return {name: arguments[-1] for name, arguments in lines_of(directives) if arguments}
 
 
-def given_values(home: Path, directives: Sequence[str], include_folder: str) -> dict[str, str]:
+def given_values(node_dir: Path, directives: Sequence[str], include_folder: str) -> dict[str, str]:
     """Map each name to its last argument, in the directives and the files that they include."""
-    return _last_arguments(ConfigReader(Path(include_folder or home)).read(lines_of(directives)))
+    return _last_arguments(ConfigReader(Path(include_folder or node_dir)).read(lines_of(directives)))
 
 
-def effective_values(home: Path, directives: Sequence[str], include_folder: str = "") -> dict[str, str]:
+def effective_values(node_dir: Path, directives: Sequence[str], include_folder: str = "") -> dict[str, str]:
     """Return the values that a node starts with: its configuration file, overridden by the directives."""
-    values = _last_arguments(ConfigReader(home).read(lines_in(home / SETTINGS_FILE)))
+    values = _last_arguments(ConfigReader(node_dir).read(lines_in(node_dir / SETTINGS_FILE)))
     values.pop("dir", None)  # the tool's own argument overrides it
-    return values | given_values(home, directives, include_folder)
+    return values | given_values(node_dir, directives, include_folder)
 
 
 def _last_arguments(reading: ConfigReader) -> dict[str, str]:

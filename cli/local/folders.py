@@ -21,10 +21,10 @@ _AOF_ENDINGS = (".manifest", ".off", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[
 def require_unused(directory: Path, ports: Iterable[int]) -> None:
     """Raise CliError if the folder of a new node holds anything."""
     for port in ports:
-        home = node_directory(directory, port)
-        if home.exists() and (not home.is_dir() or any(home.iterdir())):
+        node_dir = node_directory(directory, port)
+        if node_dir.exists() and (not node_dir.is_dir() or any(node_dir.iterdir())):
             raise CliError(
-                f"{home} is not empty, and shoal up did not make it; "
+                f"{node_dir} is not empty, and shoal up did not make it; "
                 "move it away, or choose another --dir or --port"
             )
 
@@ -32,20 +32,20 @@ def require_unused(directory: Path, ports: Iterable[int]) -> None:
 def require_own(directory: Path, cluster: LocalCluster) -> None:
     """Raise CliError if a failed start of an earlier version may have recorded the folders of others."""
     for port in () if cluster.owns_folders else cluster.ports:
-        home = node_directory(directory, port)
-        storage = Storage.of(home, cluster.directives)
-        known = {*_node_files(home, storage), *(home / name for name in _OWN_FILES)}
-        if storage.has_aof or set(home.glob("*")) - known:
+        node_dir = node_directory(directory, port)
+        storage = Storage.of(node_dir, cluster.directives)
+        known = {*_node_files(node_dir, storage), *(node_dir / name for name in _OWN_FILES)}
+        if storage.has_aof or set(node_dir.glob("*")) - known:
             raise CliError(
-                f"{home} holds files that shoal up may not have made; choose another --dir or --port"
+                f"{node_dir} holds files that shoal up may not have made; choose another --dir or --port"
             )
 
 
 def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:
     """Delete the files that the tool and its nodes wrote. Returns the folders that hold other files too."""
     folders = [node_directory(directory, port) for port in cluster.ports]
-    for home in folders:
-        delete_node(home, cluster)
+    for node_dir in folders:
+        delete_node(node_dir, cluster)
     if cluster.tls:
         folders.append(delete_certificates(directory))
     _delete([directory / STATE_FILE], [directory])
@@ -59,15 +59,15 @@ def delete_certificates(directory: Path) -> Path:
     return folder
 
 
-def delete_node(home: Path, cluster: LocalCluster, *, kept: Collection[str] = ()) -> None:
+def delete_node(node_dir: Path, cluster: LocalCluster, *, kept: Collection[str] = ()) -> None:
     """Delete the files of one node except the `kept` ones, and its folder if that holds no others."""
     files = []
     folders = []
     if cluster.owns_folders:
-        storage = Storage.of(home, cluster.directives, cluster.include_folder)
-        files = [path for path in _node_files(home, storage) if _is_inside(path, home)]
-        folders = [path for path in _aof_folders(storage) if _is_inside(path, home)]
-    _delete([*files, *(home / name for name in _OWN_FILES if name not in kept)], [*folders, home])
+        storage = Storage.of(node_dir, cluster.directives, cluster.include_folder)
+        files = [path for path in _node_files(node_dir, storage) if _is_inside(path, node_dir)]
+        folders = [path for path in _aof_folders(storage) if _is_inside(path, node_dir)]
+    _delete([*files, *(node_dir / name for name in _OWN_FILES if name not in kept)], [*folders, node_dir])
 
 
 def _delete(files: Iterable[Path], folders: Iterable[Path]) -> None:
@@ -79,9 +79,9 @@ def _delete(files: Iterable[Path], folders: Iterable[Path]) -> None:
             folder.rmdir()
 
 
-def _is_inside(path: Path, home: Path) -> bool:
+def _is_inside(path: Path, node_dir: Path) -> bool:
     """Whether a path is within the node's folder. A directive can put a file anywhere."""
-    return path.is_relative_to(home) and ".." not in path.relative_to(home).parts
+    return path.is_relative_to(node_dir) and ".." not in path.relative_to(node_dir).parts
 
 
 def _aof_folders(storage: Storage) -> list[Path]:
@@ -89,7 +89,7 @@ def _aof_folders(storage: Storage) -> list[Path]:
     return [folder, *folder.parent.glob(f"{escape(folder.name)}{UNUSED_AOF_SUFFIX}[0-9]*")]
 
 
-def _node_files(home: Path, storage: Storage) -> list[Path]:
+def _node_files(node_dir: Path, storage: Storage) -> list[Path]:
     """List the data files and temporary files that a node may have written."""
     nodes = escape(storage.nodes_file.name)
     aof = escape(storage.aof_name)
@@ -100,6 +100,6 @@ def _node_files(home: Path, storage: Storage) -> list[Path]:
         storage.snapshot,
         *storage.snapshot.parent.glob(f"{escape(storage.snapshot.name)}.kept-*"),
         storage.nodes_file,
-        *(path for pattern in beside for path in home.glob(pattern)),
+        *(path for pattern in beside for path in node_dir.glob(pattern)),
         *(path for folder in _aof_folders(storage) for pattern in in_aof for path in folder.glob(pattern)),
     ]

@@ -46,11 +46,11 @@ class Exposure:
 
     @classmethod
     def of(
-        cls, cluster: LocalCluster, home: Path, directives: Sequence[str], folder: str, login: Credentials
+        cls, cluster: LocalCluster, node_dir: Path, directives: Sequence[str], folder: str, login: Credentials
     ) -> Exposure:
-        values = effective_values(home, directives, folder)
+        values = effective_values(node_dir, directives, folder)
         if values.get(ANNOUNCE) == cluster.host:  # CONFIG REWRITE may have saved the tool's own
-            values[ANNOUNCE] = given_values(home, directives, folder).get(ANNOUNCE, "")
+            values[ANNOUNCE] = given_values(node_dir, directives, folder).get(ANNOUNCE, "")
         has_password = values.get("requirepass") or (login.password and login.user in (None, "default"))
         is_off = values.get("protected-mode", "").lower() == "no"
         return cls(values.get(ANNOUNCE, ""), bool(has_password or is_off))
@@ -122,11 +122,11 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
 
     with writing_to(directory):
         for port in members.ids:
-            home = node_directory(directory, port)
-            nodes_file = Storage.of(home, old.directives).nodes_file
+            node_dir = node_directory(directory, port)
+            nodes_file = Storage.of(node_dir, old.directives).nodes_file
             replace_file(nodes_file, _SAVED_ADDRESS.sub(moved, nodes_file.read_bytes()))
-            if effective_values(home, ()).get(ANNOUNCE) == old.host:  # CONFIG REWRITE has saved it
-                change_settings(home / SETTINGS_FILE, {ANNOUNCE: '""'})
+            if effective_values(node_dir, ()).get(ANNOUNCE) == old.host:  # CONFIG REWRITE has saved it
+                change_settings(node_dir / SETTINGS_FILE, {ANNOUNCE: '""'})
 
 
 def replace_file(path: Path, data: bytes) -> None:

@@ -22,22 +22,22 @@ _READ_BY_NODES = (
 """The files that a node writes, such as its log, stay relative. Each node then has its own."""
 
 
-def with_absolute_files(directives: Sequence[str], home: Path) -> list[str]:
-    """Start each relative name of an input file from the current folder. `home` is the first node's."""
+def with_absolute_files(directives: Sequence[str], node_dir: Path) -> list[str]:
+    """Start each relative name of an input file from the current folder. `node_dir` is the first node's."""
     words: list[str] = []
     for (name, arguments), (_, group) in zip(lines_of(directives), groups_of(directives), strict=True):
-        path = _locate(name, arguments[0], home) if len(arguments) == 1 and arguments[0] else None
+        path = _locate(name, arguments[0], node_dir) if len(arguments) == 1 and arguments[0] else None
         words += group if path in (None, *arguments) else [f"--{name}", str(path)]
     return words
 
 
-def _locate(directive: str, name: str, home: Path) -> str:
+def _locate(directive: str, name: str, node_dir: Path) -> str:
     """Return the absolute path if the directive names an input file, or else `name` unchanged."""
     if directive == plug_ins.DIRECTIVE:
         return str(Path(name).absolute()) if plug_ins.is_file(name) else name
     if directive not in ("include", *_READ_BY_NODES) or name.startswith(os.sep):
         return name
-    if glob.glob(os.path.normpath(Path(glob.escape(str(home)), name))):
+    if glob.glob(os.path.normpath(Path(glob.escape(str(node_dir)), name))):
         return name  # earlier releases looked only there
     if directive != "include":
         return str(Path(name).absolute())

@@ -77,9 +77,9 @@ class LogFile:
 
 def files_of(directory: Path, cluster: LocalCluster, port: int) -> list[LogFile]:
     """A node's log, and its output, which explains an exit before the log was open."""
-    home = node_directory(directory, port)
+    node_dir = node_directory(directory, port)
     log = values_of(cluster.directives).get("logfile", LOG_FILE)
-    return [LogFile(port, home / name) for name in (log, OUTPUT_FILE) if name]
+    return [LogFile(port, node_dir / name) for name in (log, OUTPUT_FILE) if name]
 
 
 def merged(files: Iterable[LogFile], last: int | None = None) -> list[LogLine]:

@@ -81,14 +81,14 @@ def claimants_of(slot: int, directory: Path, cluster: LocalCluster) -> list[int]
     return sorted(epochs, key=epochs.__getitem__, reverse=True)
 
 
-def _read_view(home: Path, directives: Sequence[str]) -> list[NodeEntry]:
+def _read_view(node_dir: Path, directives: Sequence[str]) -> list[NodeEntry]:
     """Parse a node's nodes.conf.
 
     A missing or damaged file gives an empty list. The node is then started, and reports what is wrong.
     """
-    values = effective_values(home, directives)
+    values = effective_values(node_dir, directives)
     try:
-        text = read_text(home / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE))
+        text = read_text(node_dir / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE))
         lines = [line for line in text.splitlines() if "@" in line and not line.startswith("vars ")]
         return parse_cluster_nodes("\n".join(map(_with_client_port, lines)))
     except (OSError, CliError):

@@ -89,24 +89,24 @@ class LocalNodes:
 
     def _prepare(self, port: int) -> Launch:
         """Create the node's directory and files. Raises OSError."""
-        home = node_directory(self._directory, port)
-        home.mkdir(parents=True, exist_ok=True)
-        (home / OUTPUT_FILE).write_bytes(b"")
-        settings = home / SETTINGS_FILE
+        node_dir = node_directory(self._directory, port)
+        node_dir.mkdir(parents=True, exist_ok=True)
+        (node_dir / OUTPUT_FILE).write_bytes(b"")
+        settings = node_dir / SETTINGS_FILE
         # A file left by an interrupted first start may have different settings, so replace it.
         if not (self._cluster.formed and settings.exists()):
             write_settings(settings, self._command.settings)
         if self._cluster.plain_port:
-            _convert_to_plain(home)
-        values = effective_values(home, self._command.directives, self._command.include_folder)
-        old = Storage.of(home, self._cluster.directives, self._cluster.include_folder)
-        if self._cluster.formed and (wanted := plan_switch(old, Storage.from_values(home, values))):
+            _convert_to_plain(node_dir)
+        values = effective_values(node_dir, self._command.directives, self._command.include_folder)
+        old = Storage.of(node_dir, self._cluster.directives, self._cluster.include_folder)
+        if self._cluster.formed and (wanted := plan_switch(old, Storage.from_values(node_dir, values))):
             self.switches[port] = wanted
         place = {
             "port": str(port),
             "bind": self._cluster.listens_on,
-            "dir": str(home),
-            "logfile": str(home / LOG_FILE),
+            "dir": str(node_dir),
+            "logfile": str(node_dir / LOG_FILE),
         }
         if not self._cluster.standalone:
             place |= {"cluster-enabled": "yes", "cluster-config-file": CONFIG_FILE}
@@ -121,7 +121,7 @@ class LocalNodes:
         for directive in EXTRA_PORTS:
             if extra := extra_port(directive, self._cluster, self._command.directives, port):
                 directives += [f"--{directive}", str(extra)]
-        return Launch([str(settings), *directives], home)
+        return Launch([str(settings), *directives], node_dir)
 
     def remember_node_timeout(self) -> None:
         """Write a timeout from the directives to each server.conf, once the nodes have accepted it."""
@@ -173,15 +173,15 @@ class LocalNodes:
         return []
 
 
-def _convert_to_plain(home: Path) -> None:
+def _convert_to_plain(node_dir: Path) -> None:
     """Give a node the directives of --plain, unless it has them. Values that the user has saved stay.
 
     The record changes first, and each node follows when it starts. So any start finishes a conversion.
     """
-    saved = effective_values(home, ())
+    saved = effective_values(node_dir, ())
     if "cluster-whole-databases" not in saved:
         missing = {name: value for name, value in PLAIN_DIRECTIVES.items() if name not in saved}
-        change_settings(home / SETTINGS_FILE, missing)
+        change_settings(node_dir / SETTINGS_FILE, missing)
 
 
 async def stop_processes(

@@ -77,11 +77,13 @@ def finish_port_change(directory: Path) -> None:
         ids = read_membership(directory, cluster).ids
         ports = {node_id.encode(): port for port, node_id in ids.items()}
         for port in cluster.ports:
-            home = node_directory(directory, port)
-            if "logfile" in effective_values(home, ()):  # CONFIG REWRITE has saved the folder's old name
-                change_settings(home / SETTINGS_FILE, {"dir": ".", "logfile": LOG_FILE})
+            node_dir = node_directory(directory, port)
+            if "logfile" in effective_values(node_dir, ()):  # CONFIG REWRITE has saved the folder's old name
+                change_settings(node_dir / SETTINGS_FILE, {"dir": ".", "logfile": LOG_FILE})
             if port in ids:
-                _write_ports(Storage.of(home, cluster.directives, cluster.include_folder).nodes_file, ports)
+                _write_ports(
+                    Storage.of(node_dir, cluster.directives, cluster.include_folder).nodes_file, ports
+                )
         _sync_folder(directory)
         staging.rmdir()
 

@@ -87,10 +87,10 @@ async def start_new_node(directory: Path, address: Address, seed_port: int, cred
             require_unused(directory, [port])
             cluster = replace(cluster, ports=(*cluster.ports, port)).with_processes({})
             save_state(directory, cluster)
-            home = node_directory(directory, port)
+            node_dir = node_directory(directory, port)
             with writing_to(directory):
-                home.mkdir(exist_ok=True)
-                shutil.copy(node_directory(directory, seed_port) / SETTINGS_FILE, home)
+                node_dir.mkdir(exist_ok=True)
+                shutil.copy(node_directory(directory, seed_port) / SETTINGS_FILE, node_dir)
         if not cluster.process_of(port).is_alive():
             await start_node(directory, cluster, port, credentials)
 

@@ -290,18 +290,20 @@ def is_saving(directory: Path, within_seconds: float) -> bool:
     return False
 
 
-def read_log(home: Path) -> str:
+def read_log(node_dir: Path) -> str:
     """Return a node's output, which explains an exit before the log was open, and then its log."""
-    return "".join(_read_files(home, OUTPUT_FILE, LOG_FILE))
+    return "".join(_read_files(node_dir, OUTPUT_FILE, LOG_FILE))
 
 
-def log_tail(home: Path, lines: int = 15) -> list[str]:
+def log_tail(node_dir: Path, lines: int = 15) -> list[str]:
     """The end of the log, and then that of the output. The log may be that of an earlier start."""
-    return [line for text in _read_files(home, LOG_FILE, OUTPUT_FILE) for line in text.splitlines()[-lines:]]
+    return [
+        line for text in _read_files(node_dir, LOG_FILE, OUTPUT_FILE) for line in text.splitlines()[-lines:]
+    ]
 
 
-def _read_files(home: Path, *names: str) -> list[str]:
-    return [(home / name).read_text(errors="replace") for name in names if (home / name).exists()]
+def _read_files(node_dir: Path, *names: str) -> list[str]:
+    return [(node_dir / name).read_text(errors="replace") for name in names if (node_dir / name).exists()]
 
 
 def require_state(directory: Path) -> LocalCluster:

@@ -31,12 +31,12 @@ class Storage:
     nodes_file: Path
 
     @classmethod
-    def of(cls, home: Path, directives: Sequence[str], include_folder: str = "") -> Storage:
-        return cls.from_values(home, effective_values(home, directives, include_folder))
+    def of(cls, node_dir: Path, directives: Sequence[str], include_folder: str = "") -> Storage:
+        return cls.from_values(node_dir, effective_values(node_dir, directives, include_folder))
 
     @classmethod
-    def from_values(cls, home: Path, values: Mapping[str, str]) -> Storage:
-        folder = home / values.get("dir", "")
+    def from_values(cls, node_dir: Path, values: Mapping[str, str]) -> Storage:
+        folder = node_dir / values.get("dir", "")
         return cls(
             values.get("appendonly", "no").lower() == "yes",
             folder / values.get("dbfilename", "dump.rdb"),

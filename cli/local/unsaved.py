@@ -28,11 +28,11 @@ def require_aofs_in_use(directory: Path, cluster: LocalCluster, ports: Sequence[
     """
     for port in ports:
         if _has_lost_its_folder(cluster.process_of(port)):
-            home = node_directory(directory, port)
-            storage = Storage.of(home, cluster.directives, cluster.include_folder)
+            node_dir = node_directory(directory, port)
+            storage = Storage.of(node_dir, cluster.directives, cluster.include_folder)
             if storage.uses_aof and storage.has_aof:
                 raise CliError(
-                    f"node {port} writes to a deleted AOF, and {home} has only an older copy",
+                    f"node {port} writes to a deleted AOF, and {node_dir} has only an older copy",
                     [
                         f"To keep the data, first run: shoal backup {Address(cluster.host, port)} FOLDER",
                         f"To lose the last writes: shoal kill {port} --dir {quote(str(directory))}",
@@ -45,18 +45,20 @@ def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[in
     cluster = load_state(directory)
     if cluster is None:
         return {}
-    homes = {port: node_directory(directory, port) for port in cluster.ports}
+    node_dirs = {port: node_directory(directory, port) for port in cluster.ports}
     return {
         port: cluster.process_of(port)
-        for port, home in homes.items()
-        if cluster.process_of(port) in hanging and home.exists()
-        if has_refused_to_exit(home) or shutil.disk_usage(home).free < _FULL_BYTES or was_renamed(directory)
+        for port, node_dir in node_dirs.items()
+        if cluster.process_of(port) in hanging and node_dir.exists()
+        if has_refused_to_exit(node_dir)
+        or shutil.disk_usage(node_dir).free < _FULL_BYTES
+        or was_renamed(directory)
     }
 
 
-def has_refused_to_exit(home: Path) -> bool:
+def has_refused_to_exit(node_dir: Path) -> bool:
     """Whether the node has logged a refusal since its start. Its retries may have added many lines since."""
-    for line in reversed(log_tail(home, _LOG_LINES)):
+    for line in reversed(log_tail(node_dir, _LOG_LINES)):
         if _CANNOT_SAVE in line:
             return True
         if _STARTS in line:

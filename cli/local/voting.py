@@ -25,15 +25,15 @@ async def let_replicas_vote(directory: Path, cluster: LocalCluster, links: Seque
     if not cluster.primaries < SAFE_PRIMARIES <= len(links):
         return
     for link in links:
-        home = node_directory(directory, link.address.port)
-        if _DIRECTIVE in effective_values(home, cluster.directives, cluster.include_folder):
+        node_dir = node_directory(directory, link.address.port)
+        if _DIRECTIVE in effective_values(node_dir, cluster.directives, cluster.include_folder):
             continue
         try:
             await link.call("CONFIG", "SET", _DIRECTIVE, "yes")
         except ReplyError:  # --server may name one that would not start with it
             return
         with writing_to(directory):
-            change_settings(home / SETTINGS_FILE, {_DIRECTIVE: "yes"})
+            change_settings(node_dir / SETTINGS_FILE, {_DIRECTIVE: "yes"})
     with trio.move_on_after(JOIN_TIMEOUT):  # `majority_warnings` then reports it
         await wait_for_voters(links)
 

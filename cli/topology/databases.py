@@ -54,7 +54,7 @@ def moving_databases(view: Topology, moves: Iterable[Move]) -> Iterator[str]:
                 yield f"Database {number} ({count(keys, 'key')}) moves with slot {slot} to {target.address}."
 
 
-def home_ranges(view: Topology, numbers: Iterable[int]) -> list[SlotRange]:
+def home_slot_ranges(view: Topology, numbers: Iterable[int]) -> list[SlotRange]:
     """The slots that move these databases. Raises CliError for one that is not a whole database."""
     if not view.whole_databases:
         raise CliError("this cluster has no whole databases; its nodes need cluster-whole-databases yes")
