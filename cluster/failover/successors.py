@@ -1,6 +1,7 @@
 """The choice of a primary's successor, and whether enough nodes are up to elect one.
 
 Elections, resignations, SENTINEL FAILOVER and SHUTDOWN FAILOVER all rank replicas with `_sort_key`.
+A *report* is what a node tells its peers about itself, such as its health and its `replica-priority`.
 """
 
 from __future__ import annotations

@@ -135,6 +135,9 @@ def _has_only_leftover_handoffs(context: Context) -> bool:
 
     Such a node may be waiting for a lost replica. If it counted as busy, that replica would never be
     forgotten, although none of the shard's keys matter.
+
+    A handoff record is the saved state of an atomic migration. It can still give slots to a target that may
+    claim them (ACCEPTED), or to a source that has not deleted its copy (YIELDING).
     """
     me = context.myself
     lacks_term = context.terms is not None and context.terms.leading is None

@@ -304,9 +304,10 @@ class ClusterMode:
         if isinstance(request, SetSlotMigrating | SetSlotNode):
             check_no_database_stays(self._context, self.view, request)
         is_setslot_on_primary = isinstance(request, SetSlot) and self.view.myself.is_primary
-        if not is_setslot_on_primary or self.machine.terms is not None:
+        is_durable = self.machine.terms is not None
+        if not is_setslot_on_primary or is_durable:
             self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
-        if isinstance(request, SetSlotMigrating) and self.machine.terms is not None:
+        if isinstance(request, SetSlotMigrating) and is_durable:
             return self._open_durably(request)
         return self._execute(request)
 

@@ -55,7 +55,7 @@ def outside_remedy(server: ServerParts, cluster: ClusterMode) -> str:
         return "Stop it. To use it again, send it CLUSTER RESET HARD."
     if cluster.machine.is_excluded_from_discovery:
         return f"To let it join, {_START_EMPTY}."
-    remedy = "Remove that obstacle. The node then founds a cluster, or joins one, by itself."
+    remedy = "Remove that obstacle. The node then bootstraps a cluster, or joins one, by itself."
     if cluster.view.spec is not None or cluster.view.promises.plans:
         remedy += " If the nodes that it waits for are gone for good, send it CLUSTER RESET HARD."
     return remedy

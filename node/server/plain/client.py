@@ -117,7 +117,10 @@ class PlainClient(ClientPipeline):
             self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
 
     def changed_identity(self) -> Identity | None:
-        """Return the client's identity if it differs from that of its links. Also updates `home_slot`."""
+        """Return the client's identity if it differs from that of its links.
+
+        Also updates `home_slot`: the slot that routes all keys of an unsharded database, or -1.
+        """
         if not self._may_have_changed:
             return None
         session = self.session

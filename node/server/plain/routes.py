@@ -26,9 +26,9 @@ class Routes:
         self.nearest_slot = 0
         """A slot for commands that any shard can run. It belongs to this node's shard, if that works."""
         self.whole_database_of: dict[Node | None, int] = {}
-        """For each primary that owns whole databases, the lowest of them."""
+        """For each primary that owns whole (unsharded) databases, the lowest of them."""
         self.is_single_shard = False
-        """If so, database 0 is whole too."""
+        """Whether the cluster runs as a single shard, so that database 0 is unsharded too."""
         self._primaries: list[tuple[Node, int, bool]] = []
 
     def by_shard(self, slots: int) -> list[int]:

@@ -3,7 +3,8 @@
 Small values go to a Shoal node in RDB format, which is fastest. A large value becomes a series of commands,
 so that neither the target nor its replicas have to handle it in one turn. Valkey accepts only commands.
 A large value of a plug-in's type that has no such commands goes in RDB format too, in pieces.
-A whole database's definitions precede its keys, so that the target's indexes are complete when the keys are.
+A database above 0 moves as a whole. Its module data outside keys (`own_data`), such as index definitions,
+precedes its keys, so that the target's indexes are complete when the keys are.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class SlotSnapshot:
     def __init__(self, keyspace: Keyspace, slots: int, *, as_rdb: bool) -> None:
         self._commands = _CommandSink()
         self._rdb = _RdbSink(self._commands) if as_rdb else None
-        for database in keyspace.moving_with(slots)[1:]:
+        for database in keyspace.moving_with(slots)[1:]:  # all but database 0
             for data in database.own_data():
                 self._commands.add_own_data(database.index, data.commands())
         self._definitions = self._commands.take()

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.server.acl.users import DEFAULT
-from shoal.node.server.cluster.shared_state.configured import Configured, latest_receipts
+from shoal.node.server.cluster.shared_state.configured import Configured, latest_dedup_records
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
 from shoal.node.server.cluster.shared_state.records import Key, Record, describe
 from shoal.node.server.cluster.shared_state.store import DRAFT, Store
@@ -83,10 +83,10 @@ class Copies:
     def apply(self) -> None:
         """Activate the copied users and libraries. A copy follows the edits of the file that it came from."""
         copies = list(filter(self._is_wanted, self._store.notes.values()))
-        receipts = latest_receipts(self._store) if copies else {}
+        dedups = latest_dedup_records(self._store) if copies else {}
         self._users.apply(
             [
-                copy._replace(value=edited_user(copy, receipts.get(copy.key, copy).value))
+                copy._replace(value=edited_user(copy, dedups.get(copy.key, copy).value))
                 for copy in copies
                 if copy.kind == USER
             ]

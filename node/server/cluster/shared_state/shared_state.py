@@ -25,7 +25,7 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shared_state.ballots import BALLOT, BALLOT_KEY, Ballots
-from shoal.node.server.cluster.shared_state.configured import RECEIPT, Configured
+from shoal.node.server.cluster.shared_state.configured import DEDUP, Configured
 from shoal.node.server.cluster.shared_state.copies import Copies
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
@@ -89,7 +89,7 @@ class SharedState:
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
-        self.store = Store(context, {**appliers, BALLOT: self._on_ballot, RECEIPT: self._on_receipts})
+        self.store = Store(context, {**appliers, BALLOT: self._on_ballot, DEDUP: self._on_dedup_records})
         self._ballots = Ballots(self.store)
         self.configured = Configured(context, self.store, self.users, self.directives)
         self._copies = Copies(context, self.store, self.users, self.libraries, self.configured)
@@ -243,7 +243,7 @@ class SharedState:
         if self._changes:
             self._wake()
 
-    def _on_receipts(self, receipts: Sequence[Record]) -> None:
+    def _on_dedup_records(self, dedups: Sequence[Record]) -> None:
         self._copies.apply()
 
     def _wake(self) -> None:
@@ -350,7 +350,10 @@ class SharedState:
                 session.close_after_reply()
 
     def _share_edits(self) -> Steps:
-        """Share the edits to this node's configuration as one change. Schedule a retry if that fails."""
+        """Replicate the users and directives that were edited in this node's files or command line.
+
+        They form one change, which is retried later if it fails.
+        """
         keyspace = self._context.keyspace
         change = Change(self.configured.share, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
         try:
@@ -360,7 +363,7 @@ class SharedState:
                 self._context.log(Level.WARNING, f"The edited configuration is not shared yet: {error}")
             self._edits_due_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
         else:
-            self.configured.note_receipts()
+            self.configured.mark_edits_shared()
         yield from self._end_ballot()
 
     def _commit(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:

@@ -141,11 +141,11 @@ class SharedUsers:
 
         ACL SETUSER builds on that. Sharing our older definition would undo the rollout of the file.
         """
-        if (receipt := self._newer_edit((USER, name))) is None:
+        if (dedup := self._newer_edit((USER, name))) is None:
             return None
         user = self._acl.users.get(name)
-        own = receipt._replace(kind=USER, name=name, value=tuple(describe_rules(user)) if user else ())
-        return self._user_of(own._replace(value=edited_user(own, receipt.value)))
+        own = dedup._replace(kind=USER, name=name, value=tuple(describe_rules(user)) if user else ())
+        return self._user_of(own._replace(value=edited_user(own, dedup.value)))
 
     def delete(self, names: Sequence[bytes], edit: Edit) -> Reply:
         """Plan ACL DELUSER, and return the number of deleted users.
