@@ -224,6 +224,8 @@ class GrayFailure:
         """Report each shard that has fewer working nodes than its layout."""
         world = self._world
         for primary in world.operator.primaries():
+            if primary.view.myself.owns_slots and _has_disk_trouble(primary):
+                yield f"{primary} stays a primary on a faulty disk"
             if not primary.view.myself.owns_slots or primary in world.faults.kept_down:
                 continue
             linked = [node for node in world.nodes if world.source_of(node) is primary]
