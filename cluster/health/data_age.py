@@ -98,9 +98,16 @@ def receive_header(sender: Node, header: Header) -> None:
 
 
 def record_sync(context: Context) -> None:
-    """Reset this replica's time out of sync, because the primary link has carried data."""
-    context.myself.missed_ms = 0
-    context.myself.is_outdated = False
+    """Reset this replica's time out of sync, because the primary link has carried data.
+
+    After a missed import, it stays outdated until it has the imported keys.
+    """
+    me = context.myself
+    me.missed_ms = 0
+    # The primary's offset is the smaller one if a new replication history has begun.
+    if context.offset >= min(context.missed_import_offset, me.shard_primary.replication_offset):
+        context.missed_import_offset = 0
+        me.is_outdated = False
 
 
 def may_lack_import(context: Context, claimant: Node) -> bool:
@@ -112,11 +119,12 @@ def may_lack_import(context: Context, claimant: Node) -> bool:
     return not context.is_in_sync or (context.view.spec is not None and is_behind)
 
 
-def record_missed_import(context: Context) -> None:
+def record_missed_import(context: Context, claimant: Node) -> None:
     """Mark this replica outdated, because its shard got slots while it was out of sync.
 
     Voters refuse a replica that has not heard of an import. This one has, but only on the cluster bus.
     """
+    context.missed_import_offset = claimant.replication_offset
     if not context.myself.is_outdated:
         context.log(
             Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."

@@ -160,7 +160,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     if me.is_replica and claimant.is_in_shard_of(me) and data_age.may_lack_import(context, claimant):
         never_left = handoffs.recorded_slots(context.view, *YIELDING)
         if handoffs.unannounced(context.view, won & ~never_left):
-            data_age.record_missed_import(context)
+            data_age.record_missed_import(context, claimant)
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     if _may_save_release_later(context, claimant, won):
         needs_fsync = False

@@ -150,6 +150,8 @@ class Context:
         """When the primary link last carried data. None if this node has not synced as a replica."""
         self.has_current_files = True
         """Whether a restart would bring back the dataset."""
+        self.missed_import_offset = 0
+        """The offset at which this replica has the keys of an import that it has missed, or 0."""
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
 

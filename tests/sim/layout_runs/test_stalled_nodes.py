@@ -205,18 +205,26 @@ def test_retries_do_not_run_while_confirmations_stall():
     assert patient.replies == [2]
 
 
-@pytest.mark.parametrize("durable", [1, 0])
-def test_a_stalled_replica_that_has_missed_an_import_is_not_elected(durable):
+@pytest.mark.parametrize(("durable", "is_catching_up"), [(1, False), (0, False), (0, True)])
+def test_a_stalled_replica_that_has_missed_an_import_is_not_elected(durable, is_catching_up):
     fleet, primary, replica = start("3 1", durable=durable)
     (spare,) = spares(fleet)
     slot = SLOT_COUNT - 1
     source = fleet.owner_of(slot)
     fleet.ask(source, "SET", tag_of(slot), "old")
+    fleet.network.send_buffer_bytes = 20_000  # catching up takes many round trips
     repair = gray_faults.break_link(primary, replica, PORT)
-    fleet.connect(primary).send(("SET", KEY, "value"))
+    fleet.connect(primary).send(*[("SET", KEY, "x" * 10_000)] * 50)
     fleet.run(2 * TIMEOUT_MS)
     fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", primary.id)
     fleet.run_until(lambda: not len(source.server.keyspace), "the source has deleted the key")
+    if is_catching_up:
+        progress = replica.server.replication.progress
+        stalled_at = progress().offset
+        repair()
+        fleet.run_until(lambda: progress().offset > stalled_at, "some input arrives", every_ms=1)
+        repair = gray_faults.break_link(primary, replica, PORT)
+        assert len(replica.server.keyspace) < len(primary.server.keyspace)
     for node in (primary, spare):
         node.kill(loses_power=True)
     fleet.run(3 * TIMEOUT_MS)
