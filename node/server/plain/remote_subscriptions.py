@@ -35,6 +35,8 @@ class RemoteSubscriptions:
         self._main_slots: dict[Subscription, int] = {}
         """Each subscription, with the slot on whose owner the `Subscriber` itself has it."""
         self._subscribed: dict[Link, dict[Subscription, None]] = {}
+        self._ending: set[tuple[Link, Subscription]] = set()
+        """Those that the client has ended, until the primary confirms that."""
 
     def add(self, subscription: Subscription, main_slot: int) -> None:
         """Subscribe on the shards other than that of `main_slot`."""
@@ -42,10 +44,21 @@ class RemoteSubscriptions:
         self._reconcile(subscription)
 
     def remove(self, subscription: Subscription) -> None:
-        if self._main_slots.pop(subscription, None) is not None:
-            self._reconcile(subscription)
+        """Unsubscribe on the other shards. What they have published until then is still delivered."""
+        if self._main_slots.pop(subscription, None) is None:
+            return
+        for link in self._links_with(subscription):
+            self._ending.add((link, subscription))
+            self._unsubscribe(link, subscription)
 
-    def is_on(self, link: Link, subscription: Subscription) -> bool:
+    def delivers(self, link: Link, subscription: Subscription) -> bool:
+        """Whether the client is to get the messages that arrive on this link."""
+        return self._is_on(link, subscription) or (link, subscription) in self._ending
+
+    def _links_with(self, subscription: Subscription) -> list[Link]:
+        return [link for link in self._subscribed if self._is_on(link, subscription)]
+
+    def _is_on(self, link: Link, subscription: Subscription) -> bool:
         return subscription in self._subscribed.get(link, ())
 
     def when_confirmed(self, then: Callable[[], None]) -> None:
@@ -63,7 +76,7 @@ class RemoteSubscriptions:
 
     def renew(self, link: Link, subscription: Subscription) -> None:
         """Subscribe again if a primary has ended a subscription that the routes still call for."""
-        if self.is_on(link, subscription):
+        if self._is_on(link, subscription):
             self._subscribe(link, subscription)
 
     def follow_routes(self) -> None:
@@ -82,18 +95,15 @@ class RemoteSubscriptions:
     def _reconcile(self, subscription: Subscription) -> None:
         """Subscribe and unsubscribe, so that exactly the links to its origins have the subscription."""
         wanted = [self._link_to(node, database) for node, database in self._origins(subscription).items()]
-        for link, subscriptions in self._subscribed.items():
-            if subscription in subscriptions and link not in wanted:
-                del subscriptions[subscription]
-                NodeRequest(link, self._encode(b"unsubscribe", subscription), lambda reply: None)
+        for link in self._links_with(subscription):
+            if link not in wanted:
+                self._unsubscribe(link, subscription)
         for link in wanted:
-            if not self.is_on(link, subscription):
+            if not self._is_on(link, subscription):
                 self._subscribe(link, subscription)
 
     def _origins(self, subscription: Subscription) -> dict[Node, int]:
         """Return the other primaries on which its messages can arise, with a database to subscribe in."""
-        if subscription not in self._main_slots:
-            return {}
         kind, name = subscription
         routes = self._forwarding.routes
         if kind is Kind.SHARD:
@@ -121,6 +131,11 @@ class RemoteSubscriptions:
                 self._follow_later()
 
         NodeRequest(link, self._encode(b"subscribe", subscription), retry_if_refused)
+
+    def _unsubscribe(self, link: Link, subscription: Subscription) -> None:
+        del self._subscribed[link][subscription]
+        command = self._encode(b"unsubscribe", subscription)
+        NodeRequest(link, command, lambda reply: self._ending.discard((link, subscription)))
 
     def _encode(self, verb: bytes, subscription: Subscription) -> bytes:
         """Encode an (un)subscribe command. It has only pushes for a reply, so a PING follows it."""

@@ -233,7 +233,7 @@ class Subscriber:
         if merges.text(word) == b"sunsubscribe":
             self._remote.renew(link, (Kind.SHARD, name))
         kind = _KINDS.get(merges.text(word))
-        if kind is None or not self._remote.is_on(link, (kind, name)):
+        if kind is None or not self._remote.delivers(link, (kind, name)):
             return
         reaches_all_nodes = kind is Kind.PATTERN and not merges.text(rest[0]).startswith(EVENT_CHANNELS)
         sources = self._sources.get((kind, name))

@@ -109,6 +109,20 @@ def test_a_shard_channel_gets_each_message_of_each_database_once(cluster, databa
         assert [publisher("SPUBLISH", channel, "two") for publisher in publishers] == [0] * 4
 
 
+def test_a_message_of_another_database_arrives_before_a_later_sunsubscribe_is_confirmed(cluster):
+    listener = cluster.plain()
+    home = cluster.home(1)
+    assert home is not cluster.owner(B)
+    publisher = cluster.plain(1, home)
+    listener("SSUBSCRIBE", B)
+    cluster.network.cut([cluster.entry.host], [home.host], PORT)
+    assert publisher("SPUBLISH", B, "one") == 1
+    listener.send("SUNSUBSCRIBE")
+    cluster.run(50)
+    cluster.network.heal()
+    assert messages(cluster, listener) == [["smessage", B, "one"], ["sunsubscribe", B, 0]]
+
+
 def test_a_shard_channel_follows_the_database_of_its_publisher(cluster):
     listener = cluster.plain()
     listener("SSUBSCRIBE", B)
