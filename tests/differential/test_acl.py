@@ -1,4 +1,4 @@
-"""ACL rules are listed and enforced as in Redis 8.0, with the same error texts."""
+"""ACL rules are listed and enforced as in Redis 8.8, with the same error texts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Corner cases that generated commands rarely reach, and in which Redis 8.0 and Valkey 8.1 agree."""
+"""Corner cases that generated commands rarely reach, and in which Redis 8.8 and Valkey 8.1 agree."""
 
 from __future__ import annotations
 

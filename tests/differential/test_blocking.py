@@ -1,4 +1,4 @@
-"""Blocked clients get the same replies, in the same order, as in Redis 8.0.
+"""Blocked clients get the same replies, in the same order, as in Redis 8.8.
 
 Each step sends the same bytes on the same connection to both servers. After each step, the bytes received on
 every connection are compared.

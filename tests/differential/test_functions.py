@@ -1,4 +1,4 @@
-"""FUNCTION and FCALL reply with the same bytes as Redis 8.0, for valid and invalid input."""
+"""FUNCTION and FCALL reply with the same bytes as Redis 8.8, for valid and invalid input."""
 
 from __future__ import annotations
 

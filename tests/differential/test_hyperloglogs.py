@@ -1,4 +1,4 @@
-"""HyperLogLogs have the same counts and the same bytes as in Redis 8.0."""
+"""HyperLogLogs have the same counts and the same bytes as in Redis 8.8."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Scripts reply with the same bytes as in Redis 8.0, in RESP2 and RESP3."""
+"""Scripts reply with the same bytes as in Redis 8.8, in RESP2 and RESP3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generated set commands give the same replies and data as Redis 8.0."""
+"""Generated set commands give the same replies and data as Redis 8.8."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generated stream commands give the same replies and data as Redis 8.0.
+"""Generated stream commands give the same replies and data as Redis 8.8.
 
 Stream nodes hold three entries here, so that a short sequence fills, trims and drops some. Automatic ids and
 delivery times depend on each server's clock, so other tests cover them.
