@@ -177,6 +177,7 @@ class _Source:
                 raise MomentMissedError(f"another client sent CLIENT UNPAUSE to {self.address}")
 
     async def pause(self, at: float) -> None:
+        """Pause writes at the time `at`. If the server delays its snapshot, request that beforehand."""
         if self.head_start:
             await trio.sleep_until(at - self.head_start)
             await request_snapshot(self._link)

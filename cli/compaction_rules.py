@@ -102,6 +102,7 @@ class CompactionRuleCopier:
                 self.failures[rule] = str(error)
 
     def report(self, printer: Printer) -> None:
+        """Print how many rules were created, and which ones the cluster refused."""
         if self._created:
             printer.warning(
                 f"Created {count(self._created, 'compaction rule')}. Open buckets count only later samples."

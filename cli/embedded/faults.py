@@ -1,4 +1,7 @@
-"""Faults on single commands, and the list of the commands received."""
+"""Faults on single commands, and the list of the commands received.
+
+Both work through a `Rule`, which tells the nodes which commands to fail or record, and counts the matches.
+"""
 
 from __future__ import annotations
 

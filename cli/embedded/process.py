@@ -178,7 +178,7 @@ class NodeProcess:
         self.apply()
 
     def request(self, timeout: float = REPLY_TIMEOUT, **requests: object) -> None:
-        """Ask a running node for something in `node/runtime/embedded_resets.py`."""
+        """Have a running node save its setup or end a pause (see `node/runtime/embedded_resets.py`)."""
         with self._lock:
             self._requests = requests
             try:

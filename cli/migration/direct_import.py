@@ -33,7 +33,11 @@ _ROUTE_TIMEOUT_MS = 2000
 
 
 async def needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> bool:
-    """Whether only MIGRATE can do the import. The commands are tried on a key that does not exist."""
+    """Whether only MIGRATE can do the import. The commands are tried on a key that does not exist.
+
+    That is so if the source allows MIGRATE, but not DUMP and PTTL. It is also so if keys are to be moved, and
+    a command is refused that is needed to compare, confirm or delete them.
+    """
     key = b"shoal-import:" + secrets.token_hex(8).encode()
     seed = cluster.seed
     if not await _allows(source, ("MIGRATE", seed.host, seed.port, key, 0, 1)):

@@ -1,4 +1,7 @@
-"""Move slots and their keys between nodes while clients keep working."""
+"""Move slots and their keys between nodes while clients keep working.
+
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that make one reading of a node."""
+"""The commands that make one *reading*: a poll of a node, for tools such as `shoal top` and `shoal why`."""
 
 from __future__ import annotations
 
@@ -128,6 +128,10 @@ class Reader:
         return reading
 
     async def _read_cluster(self, reading: Reading) -> None:
+        """Add a Shoal node's cluster events, and a primary's atomic slot migrations, to the reading.
+
+        Migrations are listed with Valkey's command or, if the node refuses that, with Redis's.
+        """
         if "shoal_version" in reading.fields:
             reading.events = await self._read_events()
         if reading.node.is_primary:

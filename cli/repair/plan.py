@@ -17,6 +17,8 @@ the database.
 
 Source for the choice of owner: the behavior of `redis-cli --cluster fix` 7.0. That tool differs in one case:
 after an interrupted reshard, it moves the keys back if the source has more of them.
+
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

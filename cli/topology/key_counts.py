@@ -1,4 +1,7 @@
-"""Count the keys that nodes hold per slot, including slots that they do not own."""
+"""Count the keys that nodes hold per slot, including slots that they do not own.
+
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

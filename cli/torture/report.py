@@ -1,4 +1,7 @@
-"""Present a round as text, as JSON and as files."""
+"""Present a round as text, as JSON and as files.
+
+A *round* is one seeded run of `shoal torture`: clients append to lists and read them while faults strike.
+"""
 
 from __future__ import annotations
 
@@ -115,7 +118,7 @@ def describe_round(result: Round) -> dict[str, Json]:
 
 
 def save_round(result: Round, directory: Path) -> None:
-    """Write everything that an investigation needs next to the nodes' logs."""
+    """Write the report and all operations next to the nodes' logs, if a round fails or its logs are kept."""
     with (directory / "report.txt").open("w") as file:
         print(f"Seed {result.seed}. Times are seconds since {result.began}.", file=file)
         print_round(result, Printer(out=file))

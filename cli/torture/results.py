@@ -1,4 +1,7 @@
-"""What happened in a round, and whether the server passed. No I/O."""
+"""What happened in a round, and whether the server passed. No I/O.
+
+A *round* is one seeded run of `shoal torture`: clients append to lists and read them while faults strike.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,9 @@ The rule: a complete node saves its position in nodes.conf when it shuts down, a
 marker is fsynced before it counts. At startup, it is complete if its files reach that position. Before it
 confirms a marker that its files may lack, it removes the position (see `MarkerLog.may_confirm`).
 An AOF without those fsyncs counts until the machine restarts (see `node/runtime/disk/boot_note.py`).
+
+A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
+term and sequence number of its last marker.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Durable mode: a node without the directive follows its shard's terms, but never leads.
+"""Durable mode: a node without `cluster-durable-replicas` follows its shard's terms, but never leads.
 
 How it arises: the directive was set with CONFIG SET alone and the node restarts, or a new replica lacks it.
 Why it matters: such a node needs no term. If it became the primary, or came back as one with old data, the

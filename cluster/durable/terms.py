@@ -10,6 +10,15 @@ cluster record, which fences a node that is behind the shard's last change of me
 Why it ends: the node with the greatest position can always win once it reaches a quorum. If that node is a
 replica and its primary is alive but behind, it forces an election.
 
+A *term* is a period with one leader, as in Raft. Further:
+- A *marker* is a record in the replication stream that numbers the writes before it. It also lists the
+  *members*, the nodes of the shard that count for quorums.
+- A node's *position* is the term and sequence number of its last marker.
+- A node is *complete* if it still has every write that it has confirmed.
+- A *takeover quorum* is enough members to overlap with every write quorum.
+- The *keepers* are the voters that save the cluster record.
+- *The directive* is `cluster-durable-replicas`.
+
 docs/internals/durable-mode.md has the whole argument. `node/server/durable/` confirms the writes.
 """
 
@@ -508,7 +517,9 @@ def _promise(context: Context, state: TermState, term: Term) -> None:
 def _announce(context: Context, state: TermState) -> None:
     """Send our status to the shard's nodes, and poll them while we wait for a term or a primary.
 
-    A new position alone does not count as a change.
+    Statuses carry the proposals and promises. We also poll until we know which position makes us complete,
+    and after a restart until the shard has a leader. A changed status is sent at once, but a new position
+    alone does not count as a change.
     """
     lacks_primary_link = context.myself.is_replica and not context.primary_link_up
     is_asking = bool(state.waiting_since_ms) or state.complete_at is None or lacks_primary_link

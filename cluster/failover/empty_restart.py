@@ -12,6 +12,7 @@ The rule:
   itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
 - A replica whose primary has resigned runs for election however old its data is.
 - With old data, the silence begins when a replica shows a later stamp, and the primary names its successor.
+  A *stamp* is a config epoch and a time that are saved with the data, so it orders copies across restarts.
 - The silence ends when every replica has reported that it has nothing to save.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority

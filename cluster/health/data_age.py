@@ -49,7 +49,7 @@ def _limit_ms(context: Context) -> int:
 
 
 def count(context: Context, elapsed_ms: int) -> None:
-    """Add up each replica's time out of sync, and mark those beyond the limit. Runs in each sweep."""
+    """Add up each replica's time out of sync, and mark those beyond the limit. Runs periodically."""
     step_ms = min(elapsed_ms, max(context.settings.node_timeout_ms, MAXIMUM_STEP_MS))
     nodes = context.view.nodes.values()
     absent = []
@@ -202,7 +202,10 @@ def reason_too_old(context: Context) -> str | None:
 
 
 def reason_to_deny(candidate: Node, header: Header) -> str | None:
-    """Return the refusal for a candidate that asks us to check its data age and is outdated."""
+    """Return the refusal for a candidate that asks us to check its data age and is outdated.
+
+    A request for votes asks for that check by setting COUNTS_ABSENCE without RECENT.
+    """
     asks_for_check = header.message_flags & (MessageFlag.COUNTS_ABSENCE | MessageFlag.RECENT)
     if asks_for_check == MessageFlag.COUNTS_ABSENCE and candidate.is_outdated:
         return OUTDATED

@@ -7,6 +7,8 @@ Every node runs the loop in each sweep, which is a tick that examines all nodes:
 3. Apply: take the step, if it names this node as its actor (executor.py).
 
 The loop is level-triggered. No plan is saved, so after a crash or a failover it goes on from what it sees.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ def needs_seeds(context: LayoutContext) -> bool:
 
 
 def advance(context: LayoutContext) -> None:
-    """Run a round of discovery, and of the bootstrap if this node is empty. Runs in each sweep."""
+    """Run a round of discovery, and of the bootstrap if this node is empty. Runs periodically."""
     view = context.view
     phase = discovery.phase(context)
     if phase is Phase.EMPTY:

@@ -1,4 +1,7 @@
-"""Builds the planner's inventory from this node's view and from the statuses of its peers."""
+"""Builds the planner's inventory from this node's view and from the statuses of its peers.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,10 @@ The rule:
 Why it ends: no step of the layout depends on readiness. If only more nodes could help, a new replica is
 ready, because their start may wait for that. Once it has been ready, it no longer waits for other nodes.
 So a failure never makes the nodes that serve unready.
+
+The *layout* is the desired number of shards and replicas. A *spare* is an empty node without a place in it.
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+In durable mode, a *marker* in the replication stream lists the nodes that count for the shard's quorums.
 """
 
 from __future__ import annotations
@@ -22,7 +26,11 @@ from shoal.cluster.voters import keepers, selection
 
 
 def advance(context: LayoutContext) -> None:
-    """Track whether this node is new, which it is until it has been ready once. Runs in each sweep."""
+    """Track whether this node is new. Runs periodically.
+
+    A node is new while it is in no cluster, or was forgotten and asks to rejoin. It stays new until it has
+    been ready once. With a layout, only new nodes and spares hold up a rolling update.
+    """
     if discovery.is_alone(context.view) or context.controller.is_rejoining:
         context.is_new_member = True
     elif context.is_new_member and not why_not_ready(context):

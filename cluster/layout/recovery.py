@@ -6,11 +6,13 @@ Why it matters: no election can help, so the cluster would wait for ever. But a 
 serve, and a timeout cannot tell it from a dead one. Acting on a timeout alone would cause a split brain.
 The rule: recovery needs the same evidence as a bootstrap. A node *consents* if
 - a working member answers at every address behind the seeds, and there are enough of them for the layout;
-- each other node has timed out. If it has announced a name, a working member has that name now. And another
+- each other node has timed out. If it has announced a hostname, a working member has that now. And another
   node answers at its address, unless the seeds list all working members, and so would list it too.
 Once all working members consent, and name the same members, they do what an operator would. Replicas of
 absent primaries take over, the absent nodes are forgotten, and spares claim the unassigned slots.
 Why it ends: each step leaves fewer such replicas, absent nodes or such slots. The planner does the rest.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Builds this node's status, and exchanges statuses with its peers.
 
 Each node sends its status to all others whenever it changes. So all of them can compute the same next step.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+In durable mode, a *marker* in the replication stream lists the nodes that count for the shard's quorums.
 """
 
 from __future__ import annotations

@@ -175,7 +175,7 @@ def reset(context: ReplacementContext) -> None:
 
 
 def advance(context: ReplacementContext) -> None:
-    """Have the replaced nodes forgotten once we are ready, unless they return. Runs in each sweep."""
+    """Have the replaced nodes forgotten once we are ready, unless they return. Runs periodically."""
     view = context.view
     if view.was_reset and any(not node.handshake for node in view.others()):
         view.was_reset = False

@@ -31,7 +31,7 @@ NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
 
 
 def advance(context: ReplacementContext) -> None:
-    """Invite the occupants of lost nodes' addresses, and drop obsolete invitations. Runs in each sweep."""
+    """Invite the occupants of lost nodes' addresses, and drop obsolete invitations. Runs periodically."""
     view = context.view
     for node_id, vacancy in list(context.vacancies.items()):
         node = view.nodes.get(node_id)

@@ -3,6 +3,8 @@
 The server moves the data and decides when to write a record (handoff_records.py). This module applies the
 records to claims, and notices when both shards know the new owner. docs/internals/slot-migration.md explains
 the whole protocol.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations

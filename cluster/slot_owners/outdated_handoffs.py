@@ -12,6 +12,8 @@ Why it ends: a ping tells a node our epoch, so its reply counts.
 A source cannot confirm it if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
 replica that was down at the end and is elected later. The target then hears from all nodes that are not
 marked FAIL. A cluster with a layout closes that gap: its record has the latest migration of each slot.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The cluster record: what a node must know before it leads a durable shard or claims migrated slots.
 
 It is a state-based CRDT: each part only grows, so copies converge in whatever order they are merged.
-voters/keepers.py replicates it.
+voters/keepers.py replicates it to its *keepers*, the voters that save it.
 """
 
 from __future__ import annotations

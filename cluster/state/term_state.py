@@ -1,4 +1,8 @@
-"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes."""
+"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes.
+
+A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
+term and sequence number of its last marker.
+"""
 
 from __future__ import annotations
 

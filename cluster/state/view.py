@@ -395,7 +395,7 @@ class ClusterView(Variables):
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
     def is_displaced(self, node: Node) -> bool:
-        """Whether a new node has its name, if that was the node's alone, or else its address."""
+        """Whether a new node has its hostname, if that was the node's alone, or else its address."""
         namesakes = [n for n in self.nodes.values() if n.hostname == node.hostname and n is not node]
         if node.hostname and len(namesakes) <= 1:
             return any(other.has_joined_after(node, self.myself) for other in namesakes)

@@ -8,6 +8,8 @@ Why it is safe: the floor is an ordinary addition, so it only raises a slot's en
 It fences only handoffs with a smaller epoch, and by the watermarks no node has one or will begin one.
 
 docs/internals/record.md has the whole argument.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ _MAY_CLAIM = (*YIELDING, Stage.ACCEPTED)
 
 
 def advance(context: VotersContext) -> None:
-    """Report our watermark, or as the coordinator raise the floor. Runs in each sweep."""
+    """Report our watermark, or as the coordinator raise the floor. Runs periodically."""
     view = context.view
     if len(view.record.moves) <= MAX_MOVES or view.awaiting_failover:
         return

@@ -220,7 +220,7 @@ def _digest(record: Record) -> str:
 
 
 def spread(context: Context) -> None:
-    """Send our record's digest on new links, and to a few peers whose copy differed. Runs in each sweep."""
+    """Send our record's digest on new links, and to a few peers whose copy differed. Runs periodically."""
     view = context.view
     if view.spec is None:
         return
@@ -251,7 +251,7 @@ def follow_voters(context: VotersContext) -> None:
     """Reconfigure the keepers to match the voters, if that is this node's job.
 
     It is the job of the coordinator, of a node that has begun a change, and of one that was told to force it.
-    Runs in each sweep, and when the record or the topology changes.
+    Runs periodically, and when the record or the topology changes.
     """
     view = context.view
     if view.spec is None or view.awaiting_failover:

@@ -54,7 +54,7 @@ def receive(context: VotersContext, sender: Node, message: Module, arrived_on: L
 
 
 def advance(context: VotersContext) -> None:
-    """Change the voters if we coordinate, and announce our list. Runs in each sweep and on each status."""
+    """Change the voters if we coordinate, and announce our list. Runs periodically and on each status."""
     _expire_takeover(context)
     if not context.takes_part_in_voting or context.view.awaiting_failover:
         return

@@ -9,7 +9,7 @@ The rule:
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
   alone. So it stays until the cluster record has fenced it. A cluster with nodes of Shoal 0.3 has no record.
-  There, the node's volume must seem gone instead: a new node has its name or its address.
+  There, the node's volume must seem gone instead: a new node has its hostname or its address.
 Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
 """
 

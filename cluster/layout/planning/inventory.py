@@ -26,7 +26,7 @@ class Member(NamedTuple):
     is_needed_for_quorum: bool = False
     """For an absent or leaving node: whether the voters or the record's keepers cannot do without it yet."""
     is_displaced: bool = False
-    """Whether the node is lost, and a new node has its name or its address."""
+    """Whether the node is lost, and a new node has its hostname or its address."""
     is_stalled: bool = False
     """Whether the node is a replica that makes no progress, or a primary with a disk fault."""
 

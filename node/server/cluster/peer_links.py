@@ -116,7 +116,10 @@ class PeerLinks:
         self.by_id: dict[int, PeerLink] = {}
 
     def connect(self, peer: Node, credentials: tuple[bytes, ...] = (), *, is_trial: bool = False) -> PeerLink:
-        """Open a link, and send its login. For `is_trial`, see `trial_login.py`."""
+        """Open a link, and send its login.
+
+        A trial logs in as a replica would, to find out whether the peer would let this node replicate.
+        """
         login = LinkLogin(self._context, peer, credentials, as_replica=is_trial, has_invited=is_trial)
         link = PeerLink(self._context, next(self._ids), peer, login)
         self.by_id[link.id] = link

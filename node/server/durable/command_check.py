@@ -1,4 +1,8 @@
-"""Decides whether a command's reply must wait for confirmation, and whether it needs a marker of its own."""
+"""Decides whether a command's reply must wait for confirmation, and whether it needs a marker of its own.
+
+A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+write quorum has applied it.
+"""
 
 from __future__ import annotations
 

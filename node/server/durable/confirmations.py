@@ -1,4 +1,8 @@
-"""A primary's markers: sends them, counts their acknowledgments and keeps the members up to date."""
+"""A primary's markers: sends them, counts their acknowledgments and keeps the members up to date.
+
+A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+write quorum has applied it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Ends each turn in durable mode: sends a marker, holds and releases replies, and sets the gates."""
+"""Ends each turn in durable mode: sends a marker, holds and releases replies, and sets the gates.
+
+A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+write quorum has applied it. A *turn* is one iteration of the event loop, and a *gate* is a check before a
+command runs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover."""
+"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover.
+
+An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
+"""
 
 from __future__ import annotations
 

@@ -15,6 +15,8 @@ The rules:
 
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
+
+An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
 """
 
 from __future__ import annotations
@@ -356,7 +358,10 @@ class PlainClient(ClientPipeline):
             self._schedule_retry()
 
     def _is_wait(self, refusal: Refusal) -> bool:
-        """Whether the refusal counts as waiting, by the rules of `client_eof.py`."""
+        """Whether the request must wait for a primary, rather than being redirected or merely skipped.
+
+        After EOF, a request that has had to wait never runs (see `client_eof.py`).
+        """
         if refusal.error.startswith(_REDIRECTS):
             return False
         return not refusal.is_skipped or self._backoff.is_delaying(self.requests[0])
@@ -447,7 +452,14 @@ class PlainClient(ClientPipeline):
     # --- ending ------------------------------------------------------------------------------------
 
     def input_ended(self) -> None:
-        """Handle EOF by the rules of `client_eof.py`. A blocking command takes only what is there."""
+        """Handle EOF: drop a client that has given up, but go on serving one that may have half-closed.
+
+        A client that has timed out may repeat its command elsewhere, so a delayed request must not run later.
+        It is dropped if its first request can be withdrawn, and has had to wait for a primary or was
+        unanswered for `PROMPT_MS`. A link that has just begun to open, or unread replies, excuse the latter.
+        A blocking command is unblocked, so it takes only what is there. If that is impossible, as for WAIT,
+        the client is dropped too. `client_eof.py` has all the rules.
+        """
         operation = self._first_operation
         self.blocking_links = None
         has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)

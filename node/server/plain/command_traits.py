@@ -1,4 +1,7 @@
-"""How the proxy must treat a command, derived from the command's declaration."""
+"""How the proxy must treat a command, derived from the command's declaration.
+
+A *dedicated link* is a connection from the proxy to a node that no other client shares.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,13 @@ def is_blocking(entry: CommandEntry, argv: Sequence[bytes]) -> bool:
 
 
 def needs_dedicated_link(entry: CommandEntry) -> bool:
-    """Whether a command may take long, or must not wait behind others. See also `is_blocking`."""
+    """Whether a command may take long, or must not wait behind others. See also `is_blocking`.
+
+    On a shared link, a slow command such as MIGRATE or FUNCTION LOAD would hold up other clients. One that is
+    allowed during a busy script, such as SCRIPT KILL, could be stuck behind that script.
+    Other commands with keys share a link. Those without keys count as slow, except for the quick groups
+    (PUBLISH), those that need no data, and those that cover all slots of a database (DBSIZE).
+    """
     spec = entry.spec
     if spec.name == "MIGRATE" or entry.flag_bits & _ALLOW_BUSY:
         return True

@@ -66,7 +66,7 @@ def _sum_by_name(replies: list[bytes]) -> bytes:
 
 
 def _reports(replies: list[bytes]) -> bytes:
-    """Join the shards' texts, each under a heading."""
+    """Join the shards' texts, as for MEMORY DOCTOR. Each text or error gets a heading."""
     if len(replies) == 1 or all(map(merges.is_error, replies)):
         return replies[0]
     texts = [each[1:-2] + b"\n" if merges.is_error(each) else merges.verbatim_text(each) for each in replies]

@@ -1,4 +1,7 @@
-"""Opens, shares and closes the links of a proxy."""
+"""Opens, shares and closes the links of a proxy.
+
+An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
+"""
 
 from __future__ import annotations
 

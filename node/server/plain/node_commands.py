@@ -1,4 +1,8 @@
-"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts."""
+"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts.
+
+A *dedicated link* is a connection from the proxy to a node that no other client shares.
+A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
+"""
 
 from __future__ import annotations
 

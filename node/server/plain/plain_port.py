@@ -2,6 +2,9 @@
 
 It checks the gates that are `on_proxy`: those of the client's login, permissions and state. The others are
 checked by the primary that runs the command.
+
+A *dedicated link* is a connection from the proxy to a node that no other client shares.
+A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
 """
 
 from __future__ import annotations
@@ -138,7 +141,11 @@ class PlainPort:
             self._refuse(client, entry, argv, error)
 
     def _may_overlap(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """Whether a command may start before the earlier ones are answered, and later ones before it is."""
+        """Whether a command may start before the earlier ones are answered, and later ones before it is.
+
+        That holds for commands that MULTI only queues, and for PUBLISH and commands with keys on the client's
+        default links. A command on another link could overtake them or be overtaken.
+        """
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             return True
         if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_tracked_pop(entry):

@@ -6,6 +6,8 @@ the channel has, because it may be part of a transaction or a script.
 Why it matters: one server delivers those messages. But a database must work whatever other shards do.
 The rule: the proxy also subscribes on each other shard on which such a message can arise. That is
 best-effort: a fault there does not disconnect the client. Each message arises on one shard, so it comes once.
+
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

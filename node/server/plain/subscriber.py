@@ -7,6 +7,9 @@ another primary is concerned now, the client is disconnected. `remote_subscripti
 
 Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
 the bus, and PUBLISH would not count the client. They all take one link, which keeps their order.
+
+A *plain client* has no cluster support. The *nearest* shard is the proxy's own, if that works.
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -156,7 +159,12 @@ class Subscriber:
     # --- placement ---------------------------------------------------------------------------------
 
     def _place(self, kind: Kind, name: bytes) -> tuple[int | None, bool]:
-        """Return where to subscribe to a name: the `slot` and `is_nearest` of its `_Sources`."""
+        """Return where to subscribe to a name: the `slot` and `is_nearest` of its `_Sources`.
+
+        A shard channel is routed like a key. An ordinary channel or a catch-all pattern goes where the
+        client's PUBLISH runs. Key events come from the shard of the whole database that they name, or else
+        from all.
+        """
         client = self._client
         if kind is Kind.SHARD:
             return client.home_slot if client.home_slot >= 0 else key_slot(name), False

@@ -4,6 +4,8 @@ How it arises: a primary tracks what one connection reads, and sends the invalid
 Why it matters: after a read on another link, or a lost invalidation, the client's cache stays stale for ever.
 The rule: all its commands take one link of its own. If that breaks, NACKs a command or no longer leads
 to the whole database, the client is disconnected. Clients empty their caches then.
+
+A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

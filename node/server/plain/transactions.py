@@ -1,6 +1,9 @@
 """WATCH and EXEC.
 
 The proxy queues a transaction and sends it whole, so it can share a link and be retried.
+
+A *dedicated link* is a connection from the proxy to a node that no other client shares.
+A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
 """
 
 from __future__ import annotations

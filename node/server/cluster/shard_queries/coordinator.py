@@ -91,6 +91,11 @@ class ShardQueries:
         return NO_REPLY
 
     def _can_answer_alone(self, session: Session | None, query: ShardQuery) -> bool:
+        """Whether this node can answer a query without asking another.
+
+        It must be the only primary or, for a query by slot, its shard must have all slots with none
+        migrating. A replica answers only a client that has sent READONLY.
+        """
         view = self._view
         myself = self._view.myself
         if not query.by_slot:

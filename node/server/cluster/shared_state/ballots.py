@@ -1,5 +1,7 @@
 """Serializes the changes of different nodes with ballots.
 
+A *record* is the replicated value of one name, such as an ACL user. The one with the greater counter wins.
+
 How it arises: ACL SETUSER edits a user, but its record has the whole user.
 Why it matters: of two edits of the same version one would be lost, and that may be a revocation.
 The rule: a node first *claims* a ballot, which is a record like any other. Once a majority has saved the
@@ -61,7 +63,7 @@ class Ballots:
         return self.current != claim or any(entries[each.key].record.value != each.value for each in written)
 
     def end(self) -> bool:
-        """End this node's ballot. Returns False if it has none."""
+        """End this node's ballot, so that the others stop waiting for it. Returns False if it has none."""
         claim = self.current
         if claim is None or claim.author != self._store.owner:
             return False
