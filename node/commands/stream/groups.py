@@ -61,7 +61,9 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
     else:
         stream.groups[name] = ConsumerGroup(start, options.entries_read)
         call.db.changed_unwatched(key, "xgroup-create")
-    _cap_entries_read(call, stream, stream.groups[name], b"CREATE", key, name, last_id, b"MKSTREAM")
+    group = stream.groups[name]
+    if _cap_entries_read(call, stream, group) or options.has_repeats:
+        _propagate_result(call, group, b"CREATE", key, name, last_id, b"MKSTREAM")
     return OK
 
 
@@ -83,7 +85,8 @@ def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *args: byt
     group = _existing_group(stream, key, name)
     group.last_id = stream.last_id if last_id == b"$" else parse_id(last_id)
     group.entries_read = options.entries_read
-    _cap_entries_read(call, stream, group, b"SETID", key, name, last_id)
+    if _cap_entries_read(call, stream, group) or options.has_repeats:
+        _propagate_result(call, group, b"SETID", key, name, last_id)
     call.db.changed_unwatched(key, "xgroup-setid")
     return OK
 
@@ -152,20 +155,30 @@ class _Options:
 
     make_stream = False
     entries_read: int | None = None
+    has_repeats: bool = False
+    """Whether an option was given twice. A replica that runs Redis could refuse such a command."""
 
 
-def _cap_entries_read(call: Call, stream: Stream, group: ConsumerGroup, *command: bytes) -> None:
+def _cap_entries_read(call: Call, stream: Stream, group: ConsumerGroup) -> bool:
     """Lower ENTRIESREAD to the number of entries that were ever added, so that the lag is not negative.
 
-    Replicas get the `command` with the result. They take any number, to stay equal to an older primary.
+    Returns whether it was too high. Replicas take any number, to stay equal to an older primary.
     """
-    if (group.entries_read or 0) > stream.entries_added and not call.is_replaying:
-        group.entries_read = stream.entries_added
-        call.propagate(b"XGROUP", *command, b"ENTRIESREAD", b"%d" % stream.entries_added)
+    if (group.entries_read or 0) <= stream.entries_added or call.is_replaying:
+        return False
+    group.entries_read = stream.entries_added
+    return True
+
+
+def _propagate_result(call: Call, group: ConsumerGroup, *subcommand: bytes) -> None:
+    """Replicate an XGROUP subcommand with the group's resulting ENTRIESREAD, instead of the given options."""
+    entries_read = -1 if group.entries_read is None else group.entries_read
+    call.propagate(b"XGROUP", *subcommand, b"ENTRIESREAD", b"%d" % entries_read)
 
 
 def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:
     options = _Options()
+    options.has_repeats = len({arg.upper() for arg in args}) < len(args)
     rest = iter(args)
     for arg in rest:
         name = arg.upper()
