@@ -18,6 +18,10 @@ Why it ends: the proposer is never the first, so the rest can start again withou
 nodes does not hold was never committed, so they can also start again without any other node.
 
 docs/internals/layout.md has the limits of this argument.
+
+A *hello* is the message in which a node describes itself to those behind `cluster-seeds`. It carries the
+proposals and promises, and a *spec* (a cluster's ID and size) if its sender is in a cluster or joins one. A
+plan's *starters* may be the first to install it: all its nodes but the proposer, unless that is alone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The layout's state in memory. None of it survives a restart, and no other protocol reads it."""
+"""The layout's state in memory. None of it survives a restart, and no other protocol reads it.
+
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
+A *hello* is the message in which a node describes itself to those behind `cluster-seeds`.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,8 @@ Every node runs the loop in each sweep, which is a tick that examines all nodes:
 The loop is level-triggered. No plan is saved, so after a crash or a failover it goes on from what it sees.
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. An *obstacle* is
+the reason why some work has to wait, as a text for the operator.
 """
 
 from __future__ import annotations
@@ -46,6 +48,7 @@ REPORT_AFTER_MS = 2000
 def reconcile(context: LayoutContext) -> None:
     """Run one round of observe, plan and apply."""
     view = context.view
+    # `awaiting_failover`: we have restarted with no or old data, and stay passive until a replica takes over.
     if view.spec is None or discovery.is_alone(view) or view.awaiting_failover:
         context.controller.plan = LayoutPlan()
         context.controller.last_observed = None

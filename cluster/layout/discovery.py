@@ -3,6 +3,9 @@
 A seed is a DNS name, which may resolve to any number of nodes: late, only in part, or wrongly. So a node
 sends no MEET there, which could merge two clusters. It opens a link that carries nothing but hellos, and gets
 a hello in reply to each. bootstrap.py and join.py choose the addresses to poll, and act on the replies.
+
+A *hello* is a node's description of itself: whether it is in a cluster, and its part in a bootstrap.
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
 """
 
 from __future__ import annotations

@@ -32,6 +32,11 @@ def apply_with_backoff(context: LayoutContext, step: Step) -> None:
 
 
 def _apply(context: LayoutContext, step: Step) -> None:
+    """Start the step's action.
+
+    A shard that "counts as new" is drained first, or else filled to an even share. TAKE_OVER, FORGET_FAILED
+    and CLAIM are disaster recovery, and can lose data.
+    """
     other = context.view.nodes.get(step.other, context.myself)
     match step.action:
         case Action.REPLICATE:

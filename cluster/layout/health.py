@@ -1,7 +1,12 @@
-"""What a node reports to the layout about its own health. `shoal.cluster.health` defines the other terms.
+"""What a node reports to the layout about its own health.
 
-- *eligible*: it can take part in a step.
+- *eligible*: it can take part in a *step*, one change by the controller, such as a migration.
+- *stalled*: it is a replica whose replication makes no progress.
+- *broken*: it has a disk fault, is stuck in a script or is cut off on the client ports.
 - *has a copy*: it is an in-sync replica, and counts towards its shard's redundancy.
+
+A *witness* votes, but holds no data. The *shared state* is the users, functions and directives that all nodes
+have alike.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The hello: the message with which nodes introduce themselves during discovery (see discovery.py)."""
+"""The hello: the message with which nodes introduce themselves during discovery (see discovery.py).
+
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
+"""
 
 from __future__ import annotations
 

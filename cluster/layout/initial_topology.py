@@ -55,7 +55,12 @@ def _choose_evenly(zones: dict[Endpoint, str], count: int) -> list[Endpoint]:
 
 
 def install(context: LayoutContext, plan: BootstrapPlan) -> None:
-    """Create the planned cluster in our view, with one save. From here on, a missing node has failed."""
+    """Create the planned cluster in our view, with one save. From here on, a missing node has failed.
+
+    With fewer than three shards, the primaries have no majority after a failure. So all nodes vote, if there
+    are at least three. The voters are also the first *keepers*, which save the record that fences stale
+    nodes.
+    """
     view = context.view
     shard_count = plan.layout.shards
     assert context.myself.id in plan.ids, "the other candidates join as spares"

@@ -10,6 +10,10 @@ The rule:
 - While a peer is unreachable, a member polls the seeds. It takes addresses only from nodes that it knows.
   Its hellos also tell empty nodes that a cluster exists.
 - A member closes a link on which an unknown node shows another cluster's ID. So even MEET merges nothing.
+
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. Members send it
+in *spec notices*. A *hello* is the message in which a node describes itself to those behind `cluster-seeds`.
+A *spare* is an empty node that waits for a place in a shard.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Builds the planner's inventory from this node's view and from the statuses of its peers.
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+A node is *lost* if it has timed out, and is marked FAIL or has no address. It is *displaced* if a new node
+also has its hostname or address. A *leaving* node was sent CLUSTER LEAVE.
 """
 
 from __future__ import annotations

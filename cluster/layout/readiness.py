@@ -44,6 +44,7 @@ def why_not_ready(context: LayoutContext) -> str:
     if me.owns_slots or discovery.is_alone(view):
         return ""
     if view.spec is None:
+        # Without a layout, we wait only until the lost nodes whose place we took are forgotten.
         return _describe_absent(view.replaces)
     is_spare = not (me.shard_primary.owns_slots or me.is_witness)
     if not (is_spare or context.is_new_member):

@@ -13,6 +13,8 @@ absent primaries take over, the absent nodes are forgotten, and spares claim the
 Why it ends: each step leaves fewer such replicas, absent nodes or such slots. The planner does the rest.
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+A *working* node is connected, and neither PFAIL nor FAIL. A *spare* is an empty node that waits for a place
+in a shard. The *shared state* is the users, functions and directives that all nodes have alike.
 """
 
 from __future__ import annotations

@@ -12,6 +12,9 @@ A primary whose slots have all gone to other shards still has their keys, in *or
 importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
 replica has taken over, the node follows that successor, also before it is forgotten. Without such proof the
 keys may be the only copies, so it keeps them and stays out.
+
+A *spec notice* is the message with the cluster's ID and desired size that opens each link between members.
+The *cluster record* is metadata, saved by a quorum, that fences stale nodes.
 """
 
 from __future__ import annotations
@@ -114,7 +117,10 @@ def why_still_out(context: LayoutContext) -> str:
 
 
 def _fence_self(context: LayoutContext) -> None:
-    """In durable mode without a cluster record, mark our data as incomplete until we have caught up."""
+    """In durable mode without a cluster record, mark our data as incomplete until we have caught up.
+
+    An incomplete node may lack confirmed writes, so it does not count for the quorum of a takeover.
+    """
     if context.terms and not keepers.is_in_force(context.view):
         context.terms.complete_at = None
         context.terms.won = None

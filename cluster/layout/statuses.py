@@ -4,6 +4,8 @@ Each node sends its status to all others whenever it changes. So all of them can
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 In durable mode, a *marker* in the replication stream lists the nodes that count for the shard's quorums.
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. A *stalled* node
+is one that its primary wants replaced: a replica without progress, or the primary itself after a disk fault.
 """
 
 from __future__ import annotations
@@ -149,7 +151,7 @@ def _has_only_leftover_handoffs(context: Context) -> bool:
 
 
 def _attached_replicas(context: LayoutContext) -> set[str]:
-    """Return the IDs of the replicas that this primary has not detached (see detach.py).
+    """Return the IDs of the replicas that this primary still counts on, so that no step may remove them.
 
     In durable mode, a replica stays attached while the shard's membership names it, either in our
     replication stream or in the cluster record.

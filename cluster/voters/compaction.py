@@ -10,6 +10,8 @@ It fences only handoffs with a smaller epoch, and by the watermarks no node has 
 docs/internals/record.md has the whole argument.
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+A *handoff* is the saved state of an atomic slot migration. A *move* is its entry in the record, and keeps
+handoffs with a smaller epoch from claiming the same slots.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The in-memory state of reconfigurations. The lists themselves are saved with the view."""
+"""The in-memory state of reconfigurations. The lists themselves are saved with the view.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+"""
 
 from __future__ import annotations
 

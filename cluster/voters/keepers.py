@@ -10,6 +10,11 @@ consensus (see reconfiguration.py).
 Why it ends: copies merge without conflicts, so a keeper refuses nothing, and an update takes one round trip.
 
 docs/internals/record.md has the whole argument.
+
+The *cluster record* has each durable shard's latest term and members, and each slot's latest atomic migration
+(its *move*). Only a self-managing cluster, which has a *layout* (`view.spec`), keeps one. A *ballot* is a
+proposal number for a change of the keepers, as in Paxos. An operator *forces* such a change with CLUSTER
+FORGET, BUMPEPOCH or FAILOVER TAKEOVER.
 """
 
 from __future__ import annotations

@@ -170,7 +170,10 @@ def _supporters(context: Context, holding: VoterList | None) -> set[str]:
 
 
 def _has_quorum(context: VotersContext, supporters: AbstractSet[str]) -> bool:
-    """Whether the supporters include a majority of each group, or all its voters that are not gone."""
+    """Whether the supporters include a majority of each group, or all its voters that are not gone.
+
+    A voter is gone after CLUSTER FORGET. While FAILOVER TAKEOVER overrides the quorum, a timeout is enough.
+    """
     view = context.view
     if selection.overrides_quorum(context):
         gone = view.voter_ids - {node.id for node in view.nodes.values() if not node.has_timed_out}
@@ -212,7 +215,10 @@ def _adopt(context: Context, voters: VoterList) -> None:
 
 
 def _drop_votes(context: Context) -> None:
-    """Start our election again, if we have requested votes."""
+    """Start our election again, if we have requested votes.
+
+    Votes that were granted under another list must not count for a majority of this one.
+    """
     if context.election.requested:
         context.election = Election()
 

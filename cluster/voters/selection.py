@@ -1,6 +1,10 @@
 """Chooses which nodes should vote, and which primary coordinates the change.
 
 This is only policy. A poor choice costs availability, but reconfiguration.py makes any change safe.
+
+A *self-managing* cluster (`view.spec`) maintains its numbers of shards and replicas by itself. A *spare* is
+an empty node that waits for a place in a shard. A *witness* votes, but holds no data. A *working* node is
+connected, and neither PFAIL nor FAIL. The group `PRIMARIES` stands for whichever nodes own slots.
 """
 
 from __future__ import annotations

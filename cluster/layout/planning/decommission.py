@@ -11,6 +11,11 @@ The rule:
   alone. So it stays until the cluster record has fenced it. A cluster with nodes of Shoal 0.3 has no record.
   There, the node's volume must seem gone instead: a new node has its hostname or its address.
 Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
+
+A *group* is a primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync
+replicas that are not leaving. A *draining* shard is giving away all its slots. To *release* a replica makes
+it an empty primary. A *lost* node has failed, and is *displaced* if a new node has its hostname or address.
+The *cluster record* is metadata, saved by a quorum, that fences stale nodes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The planner's input: an immutable snapshot of the observed and the desired state. observer.py builds it."""
+"""The planner's input: an immutable snapshot of the observed and the desired state. observer.py builds it.
+
+A *spare* is an empty node that waits for a place in a shard. A *leaving* node was sent CLUSTER LEAVE.
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ NO_STATUS = NodeStatus(why_ineligible="does not answer")
 
 
 class Member(NamedTuple):
-    """One node of the cluster. layout/health.py defines when it is lost, stalled, eligible or in sync."""
+    """One node of the cluster."""
 
     id: str
     status: NodeStatus

@@ -2,6 +2,11 @@
 
 Only a spare, which is an empty primary without replicas, can become a replica. If there is none, a surplus
 replica is first released from its shard, which makes it a spare.
+
+A *group* is a primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync
+replicas that are not leaving. A *draining* shard is giving away all its slots. A node is *active* unless it
+is lost (failed), stalled (not replicating, or with a disk fault) or leaving. A node is *eligible* if it is
+healthy and configured for a step, and *idle* if it is also in no migration or failover.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ The rule: slots move only to carry out a change of the layout, and only into a n
 one. A new shard gets an even share, from the largest shards. The slots of a draining one go to the smallest.
 The spec lists the shards from before the change, so any node can tell which are new. A shard also counts
 as new once its drain has begun, or it was empty. So it gets an even share if the layout keeps it after all.
+
+The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. A *group* is a
+primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync replicas that are
+not leaving. Its `replicas` leave out the failed and stalled nodes, which `others` includes.
 """
 
 from __future__ import annotations

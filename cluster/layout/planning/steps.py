@@ -38,7 +38,7 @@ class Step(NamedTuple):
     slots: int = 0
     """The slots to migrate or claim, as a bit set."""
     new_shard: str = ""
-    """The ID of a shard that counts as new from this migration on (see resharding.py)."""
+    """The ID of a shard that counts as new from now on: it is drained first, or filled to an even share."""
 
     @property
     def removes(self) -> str:

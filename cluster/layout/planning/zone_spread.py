@@ -11,6 +11,11 @@ The rule:
 - While a zone has half of the primaries, they fail over towards a zone that has at least two fewer.
 Why it ends: no swap makes a shard less even. Each step follows a shortest path to one that makes a shard,
 or the primaries, more even.
+
+A *spare* is an empty primary, and to *release* a replica makes it one. A *free* node is a spare or a surplus
+replica. A shard's `copies` are its in-sync replicas that are not leaving. A node is *active* unless it is
+lost (failed), stalled (not replicating, or with a disk fault) or leaving. It is *idle* if it is healthy, and
+in no migration or failover.
 """
 
 from __future__ import annotations
