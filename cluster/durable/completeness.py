@@ -11,6 +11,7 @@ An AOF without those fsyncs counts until the machine restarts (see `node/runtime
 
 A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
 term and sequence number of its last marker.
+A node is *complete* if it still has every write that it has confirmed.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ REFRESH_MS = 1000
 def restore(context: Context, state: TermState, persistence: Persistence, noted: Marker | None) -> None:
     """At startup: mark this node complete if its files reach the position in nodes.conf or the boot note.
 
-    A position that describes the AOF says nothing about a snapshot.
+    The boot note (`noted`) has a marker that the AOF must reach, and is valid until the machine reboots. A
+    position that describes the AOF says nothing about a snapshot.
     """
     saved = context.view.saved_position
     positions = [each.position for each in (saved, noted) if each is not None]

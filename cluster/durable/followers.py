@@ -8,6 +8,9 @@ shard is durable. A follower promises and confirms like any member. It starts no
 serves nothing, so that a replica with the directive replaces it.
 Why it ends: a replica leaves the mode when its primary has left. A primary leaves when no other node of the
 shard has the directive. A node that has left says so, and one that cannot say so sends no status.
+
+A *term* is a period with one leader, as in Raft. A node that *promises* a term confirms no write of an
+earlier one. A *status* is the message in which a node tells its shard its promise and how recent its data is.
 """
 
 from __future__ import annotations

@@ -18,6 +18,8 @@ A *term* is a period with one leader, as in Raft. Further:
 - A *takeover quorum* is enough members to overlap with every write quorum.
 - The *keepers* are the voters that save the cluster record.
 - *The directive* is `cluster-durable-replicas`.
+- A cluster with a *layout* (`view.spec`) manages itself. Its *spares* are empty nodes outside the shards.
+- `awaits_leader` is set from a restart with complete data until the node leads, or hears from a leader.
 
 docs/internals/durable-mode.md has the whole argument. `node/server/durable/` confirms the writes.
 """
@@ -386,6 +388,7 @@ def _greatest_term(context: Context, state: TermState) -> Term:
 
 def _must_wait(context: Context, state: TermState, term: Term) -> bool:
     """Whether to back off for a rival's proposal. Otherwise two nodes could outbid each other for ever."""
+    # A primary that has paused writes for a manual failover must not outbid its successor.
     if context.manual.replica is not None:
         return True
     rival = state.statuses.get(term.node)
@@ -470,7 +473,10 @@ def _must_yield(context: Context, state: TermState) -> bool:
 
 
 def _is_fenced(context: Context, state: TermState) -> bool:
-    """Whether the members in our marker may be outdated, so that their quorum proves nothing."""
+    """Whether the members in our marker may be outdated, so that their quorum proves nothing.
+
+    That is so if the cluster record has a new term or a change of members after our position.
+    """
     return state.position < context.view.record.entry(state.shard).position
 
 

@@ -16,14 +16,14 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(slots=True)
 class Silence:
-    """The wait of a primary that has restarted empty (see empty_restart.py)."""
+    """The state of a primary that has restarted empty, and answers no ping so that a replica takes over."""
 
     since_ms: int = 0
     """When the silence began or, afterward, when it ended."""
     resigned_on: frozenset[int] = frozenset()
     """The open links on which we have sent FAIL about ourselves."""
     newer: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """If our files are only old: the stamps of the replicas that are ahead of them."""
+    """If our files are only old: for each replica that is ahead of them, its data's config epoch and time."""
     has_warned: bool = False
 
 

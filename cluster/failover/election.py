@@ -1,6 +1,10 @@
 """The candidate's side of an election: a replica waits its turn, requests votes and replaces its primary.
 
 The voter's side is in voting.py.
+
+*Siblings* are replicas of the same primary. A *handoff* is the saved state of an atomic slot migration.
+In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term. A
+*follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
 """
 
 from __future__ import annotations
@@ -41,7 +45,11 @@ REPEAT_REASON_MS = 10_000
 
 
 def advance(context: FailoverContext) -> None:
-    """Start, continue or abandon this replica's election. Runs after every event."""
+    """Start, continue or abandon this replica's election. Runs after every event.
+
+    A live primary is replaced too if it is *stale*: it has restarted with an old nodes.conf, or cannot lead
+    its durable shard. It is not marked FAIL, so the request is forced, as in a manual failover.
+    """
     primary = context.myself.primary
     manual = context.manual
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
@@ -342,7 +350,10 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
 
 
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
-    """Count a vote for the current attempt, once per epoch and voter."""
+    """Count a vote for the current attempt, once per epoch and voter.
+
+    If we asked the voters to check the age of our data, only those that can do so (COUNTS_ABSENCE) count.
+    """
     if context.election.needs_check and MessageFlag.COUNTS_ABSENCE not in header.message_flags:
         return
     if context.view.votes(sender) and header.current_epoch in context.election.votes:
@@ -371,7 +382,11 @@ def take_over(context: FailoverContext, primary: Node) -> None:
 
 
 def replace_primary(context: FailoverContext, primary: Node) -> None:
-    """Take over the primary's slots and announce it. The caller must have set a winning config epoch."""
+    """Take over the primary's slots and announce it. The caller must have set a winning config epoch.
+
+    The `Promotion` lets us later take the slots that the old primary has imported without our knowledge. It
+    lists the nodes of other shards, whose slots we must never take that way.
+    """
     context.election = Election()
     outsiders = frozenset(
         node

@@ -24,7 +24,7 @@ It need not wait if its AOF shows that the keys were deleted.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
-know the primary's address, so it also asks them (see probes.py).
+know the primary's address, so it also sends them *probes*, which are PINGs under a random ID.
 """
 
 from __future__ import annotations
@@ -94,7 +94,11 @@ def advance(context: FailoverContext) -> None:
 
 
 def awaited_replicas(context: FailoverContext) -> list[Node]:
-    """The replicas that may have the last copy, and that a cluster with a layout does not give up."""
+    """The replicas that may have the last copy, and that a cluster with a layout does not give up.
+
+    A cluster with a layout manages itself. It stops waiting for a *displaced* replica: one whose hostname or
+    address now belongs to a new node.
+    """
     view = context.view
     settings = context.settings
     is_empty = view.refuses_psync and context.myself.owns_slots and context.dataset.is_empty()

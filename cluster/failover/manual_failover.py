@@ -4,6 +4,10 @@ The replica asks its primary to pause writes (MFSTART), and the primary announce
 replica reaches that offset, it requests votes without delay. The FORCE_ACK flag lets voters grant them
 although the primary has not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the
 election.
+
+In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term. A
+*follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
+A primary has *resigned* if it has sent FAIL about itself, after a restart with no or old data.
 """
 
 from __future__ import annotations
@@ -77,7 +81,11 @@ def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
 
 
 def _needs_no_link(context: FailoverContext) -> bool:
-    """Whether our primary is cut off, and we have followed it as far as it has ever announced."""
+    """Whether our primary is cut off, and we have followed it as far as it has ever announced.
+
+    A cut-off primary answers on the bus, but cannot work with its peers on the client ports. So waiting for a
+    replication link would block the failover.
+    """
     is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
     is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
     return is_cut_off and is_current and context.terms is None and not data_age.needs_check(context)

@@ -19,6 +19,11 @@ if there is one. A successor to which no replica has ever linked stays, because 
 
 Other servers and earlier releases send no reports, so they are never asked. They vote as in any manual
 failover.
+
+A *report* is what a Shoal node tells its peers about its health, its replication link and its priority. In
+*durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
+`awaits_records` means that this node serves no keys, because it has yet to catch up with the cluster's users,
+functions and directives. `is_unlinked` means that no replica has a replication link to it.
 """
 
 from __future__ import annotations
@@ -81,7 +86,11 @@ def _force_unlinked_successor(context: FailoverContext, state: Resignation) -> N
 
 
 def _unlinked_successors(context: FailoverContext) -> list[Node]:
-    """Return the replicas that may take over although none can link. Empty in durable mode."""
+    """Return the replicas that may take over although none can link. Empty in durable mode.
+
+    They are those with the greatest offset. Every replica must answer and have synced since its start
+    (`is_complete`), or the offsets would not show who has the most data.
+    """
     replicas = context.myself.replicas
     if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
         return []
@@ -149,7 +158,11 @@ def _can_commit(context: Context, node: Node) -> bool:
 
 
 def _candidates_for_force(context: FailoverContext, healthy: dict[Node, Report]) -> dict[Node, Report]:
-    """Return the healthy replicas that lack a link only because of this primary's fault."""
+    """Return the healthy replicas that lack a link only because of this primary's fault.
+
+    A primary that has had no replica in sync since its promotion (`awaits_first_replica`) does not take
+    missing links alone for its own fault. Its successor would fare no better.
+    """
     if context.terms is None:
         return {node: healthy[node] for node in _unlinked_successors(context) if node in healthy}
     prevents_links = context.is_unlinked and (

@@ -82,9 +82,10 @@ def why_no_quorum(context: Context, nodes: list[Node]) -> str:
 
 
 def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
-    """Whether these nodes could grant a durable term. Always true without durable mode.
+    """Whether these nodes could let a replica lead a durable shard. Always true without durable mode.
 
-    The members come from the reports, because a witness has no marker. See terms.py for the rule.
+    Those that still have all their confirmed writes must overlap with every write quorum, or else all members
+    of the shard must be present. The members come from the reports, because this node may hold no data.
     """
     known = [report for node in nodes if (report := reports.of(context, node)) is not None]
     present = {node.id for node in nodes}

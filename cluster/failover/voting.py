@@ -1,6 +1,9 @@
 """The voter's side of an election: a voter grants or denies its vote.
 
 The candidate's side is in election.py.
+
+A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
+replica takes over. It still votes.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     - the candidate's list of voters is not older than its own (see reconfiguration.py);
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
-    - it has not seen the candidate miss too much, if the candidate asks (see data_age.py);
+    - it has not seen the candidate out of sync for too long, if the candidate asks for that check;
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no slot that the candidate claims has an owner with a greater config epoch.

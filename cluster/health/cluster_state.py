@@ -1,4 +1,9 @@
-"""The cluster state, ok or fail: whether all slots are covered and this node reaches the majority."""
+"""The cluster state, ok or fail: whether all slots are covered and this node reaches the majority.
+
+A *handoff* is the saved state of an atomic slot migration.
+A failure flag is *early* if it was set because the node's process has exited, and the node timeout has yet to
+pass.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +67,7 @@ def may_be_replaced(context: Context, now_ms: int) -> bool:
 def notice_suspension(context: Context, last_tick_ms: int) -> None:
     """Postpone new epochs if this process was suspended during a handoff.
 
-    After a long pause during a handoff, the first packets that we read are as old as our record.
+    A replica may have replaced us meanwhile. The first packets that we read are too old to show that.
     """
     if context.view.handoffs and context.now_ms - last_tick_ms > context.settings.node_timeout_ms:
         context.yields_until_ms = max(context.yields_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
@@ -82,7 +87,11 @@ def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
 
 
 def _is_ok(context: Context) -> bool:
-    """Whether the view allows serving. This also records the time if we are in a minority."""
+    """Whether the view allows serving. This also records the time if we are in a minority.
+
+    Early flags do not count, because the node may still restart in time. A primary that has restarted empty
+    (`refuses_psync`) serves nothing, because a replica may have its data.
+    """
     view = context.view
     lost = [node for node in view.failing if not node.is_early]
     if not _reaches_majority(view, lost):

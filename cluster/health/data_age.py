@@ -18,6 +18,8 @@ The rule: only the time counts in which the shard had a working primary and the 
 
 Redis, Valkey and earlier versions count nothing. Their votes do not count for a replica that needs the check.
 Durable mode knows exactly who has which write, and needs none of this.
+
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -148,7 +150,11 @@ def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> N
 
 
 def save(context: Context) -> None:
-    """Update `recent_offset`. Setting or clearing it is saved at once, but a new value can wait."""
+    """Update `recent_offset`. Setting or clearing it is saved at once, but a new value can wait.
+
+    That variable of nodes.conf is an offset that our data files reach. It is set only while this replica
+    could restart from them without being outdated.
+    """
     view = context.view
     me = context.myself
     is_recent = me.is_replica and context.has_shard_data and not me.is_outdated
@@ -177,7 +183,10 @@ def _refresh_offset(context: Context) -> None:
 
 
 def needs_check(context: Context) -> bool:
-    """Whether this replica's own clock cannot show that its data is recent."""
+    """Whether this replica's own clock cannot show that its data is recent.
+
+    Age does not matter if the primary has restarted with no or old data (`has_resigned`), or in durable mode.
+    """
     primary = context.myself.primary
     seen_ms = context.primary_last_seen_ms
     if not context.settings.replica_validity_factor or (primary is not None and primary.has_resigned):

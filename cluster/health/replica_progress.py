@@ -60,7 +60,11 @@ def observe(context: Context, event: ReplicasObserved) -> None:
 
 
 def can_serve_replicas(context: Context) -> bool:
-    """Whether this node is a primary with data that its replicas could copy now."""
+    """Whether this node is a primary with data that its replicas could copy now.
+
+    It refuses them after an empty restart, and in durable mode until it has won a term. A shard without slots
+    has data while it migrates some.
+    """
     view = context.view
     has_data = context.myself.slot_count or view.handoffs or view.importing
     if not (context.myself.is_primary and has_data) or view.refuses_psync:

@@ -1,7 +1,8 @@
 """Each node reports what only it knows: its primary link, its health, its priority and its ports.
 
 A report goes out when it changes, and once a second, which also keeps the offsets fresh. Without
-`cluster-single-shard`, the nodes of a shard report only while one of them is broken (see resignation.py).
+`cluster-single-shard`, the nodes of a shard report only while one of them is *broken*: it has a disk
+fault, is stuck in a script or is cut off on the client ports. A broken primary picks its successor by them.
 Other servers and earlier releases never do, so every reader must handle a node without a report.
 """
 
@@ -38,7 +39,13 @@ def health_of(context: Context, node: Node) -> Health:
 
 
 def _own_report(context: Context) -> Report:
-    """Build this node's report."""
+    """Build this node's report.
+
+    A node may lead only with its shard's data, the cluster's users, functions and directives (see
+    `awaits_records`), and in a durable shard `cluster-durable-replicas` (see `is_follower`). `is_complete`
+    says that it has every write that it confirmed or, without durable mode, that it has synced since its
+    start.
+    """
     me = context.myself
     settings = context.settings
     terms = context.terms

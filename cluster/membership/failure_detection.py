@@ -2,7 +2,8 @@
 
 PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voters reported
 the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
-one. For a process that has exited, fast_failover.py sets both flags before the node timeout.
+one. For a process that has exited, fast_failover.py sets both flags before the node timeout. They are *early*
+until that has passed.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def suspect_at_ms(context: Context, node: Node) -> int | None:
     """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
     if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
         return None
-    if context.view.awaiting_failover:  # a probe does not count as a ping
+    if context.view.awaiting_failover:  # after an empty restart, we only send anonymous probes
         return None
     return timeout_at_ms(context, node)
 
@@ -112,6 +113,7 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
             continue
         if entry.is_failing:
             node.fail_reports[sender.id] = context.now_ms
+            # Only the node's own shard may turn an early PFAIL into FAIL.
             if not node.is_early:
                 fail_if_quorum(context, node)
         else:
@@ -157,7 +159,10 @@ def fail_if_quorum(context: Context, node: Node) -> None:
 
 
 def receive_fail(context: Context, sender: Node, node_id: str) -> None:
-    """Accept a FAIL message, unless it is about this node."""
+    """Accept a FAIL message, unless it is about this node.
+
+    A primary sends FAIL about itself to *resign*, after a restart with no or old data.
+    """
     node = context.view.nodes.get(node_id)
     sender.has_resigned |= node is sender
     if node is None or node.is_myself or node.fail:

@@ -3,6 +3,10 @@
 Every PING, PONG and MEET carries the sender's state and entries about other nodes. With n nodes, a packet has
 n/10 random entries (at least three). Within one failure detection window, nearly every node then gets every
 other node's opinion of any third. PFAIL nodes are always included.
+
+A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
+replica takes over. It sends only *probes*, which are PINGs under a random ID.
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -214,7 +218,11 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
 
 
 def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
-    """Return the flags that report our handoffs with the receiver (see slot_owners/outdated_handoffs.py)."""
+    """Return the flags that report our handoffs (atomic slot migrations) with the receiver's shard.
+
+    We are importing once we may claim the slots (ACCEPTED), and exporting while we have paused them and still
+    have their keys (YIELDING). The flags keep a returning target from claiming slots for a finished handoff.
+    """
     flags = MessageFlag.NOT_EXPORTING
     for handoff in context.view.handoffs.values():
         peers = peer_shard(context.view, handoff)

@@ -2,6 +2,9 @@
 
 Every node keeps one outbound link to each other node and sends the first packet on it. Only a PONG on that
 link proves that the peer is reachable. An inbound packet shows only that the peer can reach us.
+
+A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
+replica takes over. It sends only *probes*, which are PINGs under a random ID.
 """
 
 from __future__ import annotations
@@ -104,7 +107,10 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
 
 
 def _count_exit(context: Context, node: Node) -> None:
-    """Record the first refused connection since the node's last PONG (see fast_failover.py)."""
+    """Count the first refused connection since the node's last PONG as an exit of its process.
+
+    Exits with only short runs between them add up, so that fast failover can detect a crash loop.
+    """
     node.refused_ms = context.now_ms
     uptime_ms = context.now_ms - node.returned_ms
     if not node.exits or uptime_ms > max(context.settings.node_timeout_ms, MIN_STABLE_UPTIME_MS):
@@ -237,7 +243,11 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
 
 
 def clear_address(context: Context, node: Node, occupant: str) -> None:
-    """Clear the address of `node`, because the node with the id `occupant` answers there."""
+    """Clear the address of `node`, because the node with the id `occupant` answers there.
+
+    If the occupant is new, it may be `node` after the loss of its disk. A single shard keeps the address, to
+    invite the occupant as a replacement.
+    """
     context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
     if context.settings.replaces_lost_nodes:
         node.former_address = FormerAddress(node.ip, node.tcp_port, node.tls_port, node.bus_port)

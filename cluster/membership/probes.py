@@ -1,4 +1,4 @@
-"""How a silent primary (see empty_restart.py) hears of its peers when they cannot find it.
+"""How a silent primary, which answers no ping after an empty restart, hears of its peers.
 
 How it arises: a container without persistence restarts at a new address. Or all nodes do, and an operator
 sends CLUSTER MEET. The primary is silent until a replica has replaced it, or all report that they are empty.

@@ -13,6 +13,8 @@ The rule:
   stays a member.
 Why it ends: each invitation brings another MEET until the primary knows the node. The node keeps its record
 until every other one has been told, however long that one is down.
+
+A *witness* votes, but holds no data. The *record* is `view.replaces`, the saved IDs of the lost nodes.
 """
 
 from __future__ import annotations
@@ -62,7 +64,11 @@ def receive_invitation(
 
 
 def _why_unavailable(context: Context, invitation: Invitation) -> str:
-    """Explain why this node is in use or must stay out. Empty if it is free to join."""
+    """Explain why this node is in use or must stay out. Empty if it is free to join.
+
+    A member is free only if it has joined after it took the lost node's address (JOINED), or replaces that
+    node already.
+    """
     view = context.view
     membership = invitation.membership
     if membership is Membership.REMOVED:

@@ -1,4 +1,7 @@
-"""The in-memory state with which a node resolves competing claims to slots."""
+"""The in-memory state with which a node resolves competing claims to slots.
+
+A *handoff* is the saved state of an atomic slot migration.
+"""
 
 from __future__ import annotations
 

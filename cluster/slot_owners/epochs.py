@@ -100,6 +100,8 @@ def resolve_collision(context: SlotContext, sender: Node, config_epoch: int) -> 
     )
     if sender.id <= me.id and not has_replaced:
         return  # the other node changes its epoch
+    # A new epoch counts for all our slots. It must not win back those that a failover or a migration has
+    # taken without our knowledge.
     if cluster_state.may_be_replaced(context, context.now_ms):
         return
     if not outdated_handoffs.may_resolve_collision(context):

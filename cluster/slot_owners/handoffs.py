@@ -4,7 +4,15 @@ The server moves the data and decides when to write a record (handoff_records.py
 records to claims, and notices when both shards know the new owner. docs/internals/slot-migration.md explains
 the whole protocol.
 
+A *handoff*, or just *record*, is one side's saved state of a migration. The *grant* is the source's
+permission to claim the slots, given in `handoff.epoch`. The stages are:
+
+- On the source: LEAVING (the slots are paused), GIVEN (the target has claimed them) and TRIMMING (it deletes
+  its copy). YIELDING means the first two.
+- On the target: ARRIVING, then ACCEPTED (it has all keys and the grant) or DISCARDING (it deletes its copy).
+
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -182,6 +190,7 @@ def advance(context: SlotContext) -> None:
 def _advance_source(context: SlotContext, handoff: Handoff) -> None:
     """Move to GIVEN when the target has claimed the slots, and to TRIMMING when both shards know that."""
     view = context.view
+    # If the target's shard is gone, we resume only once the keepers have shown us any later migration.
     if peer_shard(view, handoff).primary in (None, view.myself):
         keepers.agree(context, outdated_handoffs.record_update(context, handoff))
     if handoff.stage is Stage.LEAVING:

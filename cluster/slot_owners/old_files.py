@@ -10,6 +10,8 @@ The rule: while a node has slots and replicas in our view, we ignore these repor
 Once such a report is certainly not a late packet, its replicas run for election. With a layout, if they
 are all gone for good and the node has data of the same shard, an UPDATE gives it its slots again.
 Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then its reports count.
+
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -23,7 +25,12 @@ from shoal.cluster.state.view import ClusterView, Link, Node
 
 
 def contradicts_ownership(context: Context, sender: Node, message: Ping, link: Link) -> bool:
-    """Whether to ignore the role and the claim in this packet."""
+    """Whether to ignore the role and the claim in this packet.
+
+    The first contradiction only raises a doubt, since the packet may be late. One that was certainly sent
+    after that sets `has_old_files`. A replica is gone for good (*displaced*) if a new node has its hostname
+    or address.
+    """
     view = context.view
     may_resume = (
         view.spec and message.header.replica_of and message.extensions.shard_id in (sender.shard_id, None)

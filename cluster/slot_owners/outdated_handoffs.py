@@ -14,6 +14,10 @@ replica that was down at the end and is elected later. The target then hears fro
 marked FAIL. A cluster with a layout closes that gap: its record has the latest migration of each slot.
 
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+A *move* is a migration's entry in it.
+A *handoff record* is one side's saved state of an atomic slot migration. The *grant* is the source's
+permission to claim the slots, given in `handoff.epoch`. ACCEPTED means that the target has it, and all keys.
+The source confirms an open handoff with the EXPORTING flag in its pings.
 """
 
 from __future__ import annotations
@@ -101,7 +105,11 @@ def may_resolve_collision(context: SlotContext) -> bool:
 
 
 def unheard(context: SlotContext, handoff: Handoff) -> list[Node]:
-    """The nodes whose header the target still needs."""
+    """The nodes whose header the target still needs.
+
+    It needs none if no epoch has begun since the grant. The source's is enough while that has the handoff
+    open, but not while it doubts that both ends still lead. Otherwise any node may know of a newer owner.
+    """
     view = context.view
     headers = context.last_headers
     if view.current_epoch <= handoff.epoch:

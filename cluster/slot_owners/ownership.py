@@ -2,6 +2,12 @@
 
 Every packet carries a claim: the sender's slots and config epoch, or its primary's if it is a replica. In a
 stable cluster the claim matches our view, and handling it costs one comparison of 2,048 bytes.
+
+A *mark* is a slot's MIGRATING or IMPORTING state. A *handoff* is the saved state of an atomic slot migration.
+Its target is ARRIVING, and ACCEPTED once it may claim the slots. Its source is YIELDING while it has paused
+them and still has their keys.
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
+In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
 """
 
 from __future__ import annotations
@@ -158,6 +164,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
     if me.is_replica and claimant.is_in_shard_of(me) and data_age.may_lack_import(context, claimant):
+        # Our shard may have imported slots whose keys we lack. We must not take over until we have synced.
         never_left = handoffs.recorded_slots(context.view, *YIELDING)
         if handoffs.unannounced(context.view, won & ~never_left):
             data_age.record_missed_import(context, claimant)
@@ -364,6 +371,7 @@ def _record_promotion(
     if took_over:
         open_slots.follow_failover(context, node, predecessor)
         if predecessor is context.myself:
+            # Take no new epoch while our successor's claim spreads, or we would win the slots back.
             context.yields_until_ms = context.now_ms + context.settings.node_timeout_ms
 
 
@@ -435,7 +443,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         view.awaits_copy = True
         view.former_shards = frozenset()
         context.offset = 0
-        context.persist(fsync=True)  # before we follow: see unsaved.py
+        context.persist(fsync=True)  # first, or we could restart as a primary with that shard's keys
     elif view.refuses_psync:
         context.has_shard_data = False  # we restarted empty
         view.awaits_copy = True

@@ -46,6 +46,7 @@ def set_slot(context: SlotContext, request: SetSlot) -> None:
 def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
     """Whether a primary that may have been replaced must delay the end of an import.
 
+    The new epoch would win back all the slots that its successor serves.
     Once the majority has timed out, the request runs, so that an operator can repair what is left.
     """
     return (
@@ -57,7 +58,10 @@ def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
 
 
 def refuse_witness(*nodes: Node) -> None:
-    """Raise AdminError if one of these nodes, which a request would give data or ask for it, is a witness."""
+    """Raise AdminError if one of these nodes, which a request would give data or ask for it, is a witness.
+
+    A *witness* votes, but holds no data.
+    """
     for node in nodes:
         if node.is_witness:
             raise AdminError(f"Node {node.id} is a witness and holds no data")
@@ -110,6 +114,7 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
         open_slots.protect_import(context, slot, view.importing[slot])
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
+        # Keep the target of an earlier atomic migration from claiming the slot if it returns.
         keepers.outdate_move(context, slot)
     context.changed(announce=node is me)
 
