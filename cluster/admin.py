@@ -52,7 +52,11 @@ _TAKEOVER = Failover(FailoverMode.TAKEOVER)
 
 
 def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
-    """Execute a request and return its reply. A refused request changes nothing."""
+    """Execute a request and return its reply. A refused request changes nothing.
+
+    FORGET, BUMPEPOCH and FAILOVER TAKEOVER are how an operator repairs a cluster that has lost its majority.
+    So they also allow replacing lost *keepers*, the voters that save the metadata that fences stale nodes.
+    """
     try:
         if isinstance(request, ReplacePrimary):
             return requested_failover.begin(context, _known_node(context, request.node))
@@ -67,6 +71,7 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
 
 
 def _execute(context: MachineContext, request: AdminRequest) -> str:
+    # A primary that has restarted empty must leave its slots as they are, for the replica that takes over.
     if context.view.refuses_psync and isinstance(request, AddSlots | DelSlots | SetSlot):
         raise AdminError(RESTARTED_EMPTY)
     match request:
@@ -218,6 +223,7 @@ def _flush_slots(context: Context) -> None:
 
 
 def _release_slots(context: Context, bits: int) -> None:
+    """Leave slots without an owner. Raises AdminError if one is in an atomic migration."""
     handoffs.refuse_if_recorded(context, bits)
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
@@ -256,6 +262,10 @@ def _set_config_epoch(context: Context, epoch: int) -> None:
 
 
 def _failover(context: LayoutContext, mode: FailoverMode) -> None:
+    """Start CLUSTER FAILOVER on this replica, or raise AdminError.
+
+    A *follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
+    """
     primary = context.myself.primary
     if context.myself.is_primary:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")

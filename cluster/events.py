@@ -1,4 +1,8 @@
-"""The events that the cluster state machine handles. Each is a value that is passed to `step`."""
+"""The events that the cluster state machine handles. Each is a value that is passed to `step`.
+
+A *handoff* is the saved state of an atomic slot migration.
+A *marker* in the replication stream numbers a durable shard's writes, and lists the nodes of its quorums.
+"""
 
 from __future__ import annotations
 
@@ -172,7 +176,10 @@ class LayoutRewritten:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaAhead:
-    """A replica has newer data than the files from which this primary has started."""
+    """A replica has newer data than the files from which this primary has started.
+
+    `stamp` is the config epoch and the time that were saved with the replica's data.
+    """
 
     node: str
     stamp: tuple[int, int]
@@ -266,7 +273,7 @@ class SetSlotStable:
 
 @dataclass(frozen=True, slots=True)
 class SetSlotNode:
-    """CLUSTER SETSLOT slot NODE node. In a transaction, it cannot wait for that node (see releases.py)."""
+    """CLUSTER SETSLOT slot NODE node. In a transaction, it cannot wait for that node's claim."""
 
     slot: int
     node: str
@@ -300,21 +307,21 @@ class RecordHandoff:
 
 @dataclass(frozen=True, slots=True)
 class DropHandoff:
-    """Remove a record."""
+    """Remove the record of an atomic slot migration."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class HandoffsCopied:
-    """On a replica: these are all records of its primary."""
+    """On a replica: these are all handoff records of its primary."""
 
     handoffs: tuple[Handoff, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimSlots:
-    """Take the slots of a record with a new epoch."""
+    """Take the slots of a handoff with a new epoch."""
 
     slots: int
 

@@ -15,6 +15,11 @@ To drive it:
   offset.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
   for the timestamps that other nodes and clients see.
+
+A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
+In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
+A *handoff* is the saved state of an atomic slot migration.
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations
@@ -212,7 +217,7 @@ class ClusterMachine:
         return saved_config(self._context.view)
 
     def header(self) -> Header | None:
-        """The header of this node's packets, or None while it is silent (see empty_restart.py)."""
+        """The header of this node's packets, or None while it stays silent so that a replica takes over."""
         return None if self._context.view.awaiting_failover else self._context.header()
 
     def report_of(self, node: Node) -> Report | None:
@@ -248,7 +253,10 @@ class ClusterMachine:
         return len(failure_detection.reporters_of(node, now_ms, self.settings.node_timeout_ms))
 
     def must_wait(self, request: SetSlot, now_ms: int) -> bool:
-        """Whether it is too early for this request. The caller asks again later."""
+        """Whether SETSLOT must wait, because it would end an import on a primary that may have been replaced.
+
+        The caller asks again later.
+        """
         return setslot.must_wait(self._context, request, now_ms)
 
     @property
@@ -510,7 +518,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     Valkey drops the message and closes the link, unless it got a full header on that link while it already
     knew the sender. Our first PING may have arrived before that. So each link carries one more batch with a
     full header after the node has shown that it knows us. In a new cluster, that takes a node timeout.
-    A node that counts absence runs Shoal, which remembers any full header.
+    A node with `counts_absence` runs Shoal, which remembers any full header.
     """
     full: Publish | None = None
     light = Publish(None, event.messages, event.sharded)

@@ -69,7 +69,7 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
 def _on_introduction(
     context: MachineContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
-    """Handle a message of discovery, or an invitation.
+    """Handle a message of discovery through `cluster-seeds`, or an invitation to replace a lost node.
 
     The two nodes need not know each other, and this link need not be the sender's usual one.
     """
@@ -162,6 +162,7 @@ def _on_ping(
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         link.pongs += 1
+        # After an empty restart, we wait to be replaced, and send only probes: PINGs under a random ID.
         if context.view.awaiting_failover:
             probes.receive_reply(context, link.node, sender, message)
             if sender is not None and header.replica_of is None:  # it may have replaced us
@@ -175,6 +176,7 @@ def _on_ping(
         gossip.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
+    # A slot owner that has restarted from an old nodes.conf reports a wrong role or wrong slots.
     if old_files.contradicts_ownership(context, sender, message, link):
         return
     if ownership.predates_promotion(context, sender, header, link):

@@ -37,15 +37,18 @@ def has_own_work(context: MachineContext) -> bool:
     view = context.view
     if context.election.started_ms or context.manual.active or context.sentinel.request is not None:
         return True
+    # Until then, a change of the voters may be under way.
     next_ballot_ms = max(context.voter_change.next_ballot_ms, context.keeper_change.next_ballot_ms)
     if context.health is not Health.OK or context.now_ms < next_ballot_ms:
         return True
+    # Slots are changing hands, we are replacing a lost node, or we may not serve yet after a restart.
     if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
         return True
     if context.must_redial or (context.myself.is_replica and not context.is_in_sync):
         return True
     if (terms := context.terms) is None:
         return False
+    # In durable mode, we poll the shard for a term, for what we have missed, or for the end of the mode.
     return bool(terms.waiting_since_ms) or terms.is_recovering or not terms.has_directive
 
 
@@ -56,6 +59,9 @@ def _is_responsive(node: Node, now_ms: int) -> bool:
 
 
 def max_tick_interval_ms(context: Context) -> int:
-    """The longest time between two sweeps, or between the ticks of a quiescent node."""
+    """The longest time between two sweeps, or between the ticks of a quiescent node.
+
+    A *sweep* runs the periodic rules that examine every node.
+    """
     timeout_ms = min(context.settings.node_timeout_ms, 2 * gossip.ping_interval_ms(context))
     return min(timeout_ms // TICKS_PER_TIMEOUT, gossip.RANDOM_PING_EVERY_MS)

@@ -3,6 +3,9 @@
 The compiled dispatcher skips this for one stable slot that is served. `route` handles every case, with its
 checks in Redis's order. It returns a value that has the exact error text that cluster clients parse.
 
+A slot is *open* while it is MIGRATING or IMPORTING. A *whole database* is a database above 0 that lives on
+one shard: the owner of its *home slot*.
+
 Source: Redis Cluster specification, "MOVED redirection", "ASK redirection" and "Multiple keys operations".
 """
 
@@ -33,7 +36,7 @@ class Request:
 
     For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
     which RESTORE-ASKING implies. `readonly` is the session's READONLY flag. `is_queued` means that MULTI
-    will only queue the command. `may_span_slots` is for a single shard that serves plain clients.
+    will only queue the command. `may_span_slots` is for a single shard that serves non-cluster clients.
     `home_slot` is set in a whole database, where it decides instead of the keys.
     """
 

@@ -91,7 +91,10 @@ class ClusterSettings:
     layout_paused: bool = False
     allows_data_loss: bool = False
     awaits_records: bool = False
-    """Whether this node has yet to catch up with the shared state. The server keeps it current."""
+    """Whether this node has yet to catch up with the cluster's users, functions and directives.
+
+    This is no directive. The server keeps it current.
+    """
     tcp_port: int = 0
     tls_port: int = 0
     bus_port: int = 0
@@ -105,12 +108,15 @@ class ClusterSettings:
 
     @property
     def replaces_lost_nodes(self) -> bool:
-        """Whether lost nodes are replaced by invitation (see vacancies.py). A layout has spares for that."""
+        """Whether an empty node at a lost node's address is invited to replace it. A layout uses spares."""
         return self.single_shard and not self.keeps_layout
 
     @property
     def allows_early_replacement(self) -> bool:
-        """Whether a replica may replace this node as soon as it has exited (see fast_failover.py)."""
+        """Whether a replica may replace this node as soon as it has exited, without the node timeout.
+
+        With `auto`, not if its AOF may have acknowledged writes that no replica has.
+        """
         if self.fast_failover == "auto":
             return not self.has_aof or self.durable_replicas > 0
         return self.fast_failover == "yes"

@@ -30,7 +30,7 @@ def key_slot(key: bytes) -> int:
 
 
 def home_slot(database: int) -> int:
-    """The slot whose owner has all keys of a whole database: its number with the 14 bits reversed.
+    """The slot whose owner has all keys of an unsharded database: its number with the 14 bits reversed.
 
     So the first databases lie far apart, and spread over shards that own ranges.
     """

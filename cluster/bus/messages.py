@@ -69,9 +69,9 @@ class MessageFlag(IntFlag):
     FORCE_ACK = 2
     EXT_DATA = 4
     RECENT = 32
-    """Shoal's own: the sender's primary link is up. In a request for votes: its data needs no check."""
+    """Shoal's own: the sender's primary link is up. In a request for votes: skip the data age check."""
     COUNTS_ABSENCE = 64
-    """Shoal's own: the sender knows which replicas are outdated (see data_age.py)."""
+    """Shoal's own: the sender tracks which replicas have been out of sync for too long to take over."""
     REPLACE_EARLY = 128
     """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""
     EXPORTING = 256

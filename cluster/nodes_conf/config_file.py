@@ -56,7 +56,7 @@ T = TypeVar("T")
 MAX_EPOCH = (1 << 63) - 1
 _EPOCHS = ("currentEpoch", "lastVoteEpoch")
 _POSITIONS = {Persistence.AOF: "durableAof", Persistence.SHUTDOWN: "durableShutdown"}
-"""In durable mode, one of these may follow the other variables. See completeness.py."""
+"""In durable mode, one of these may end the vars line: how far the data must reach to lack no write."""
 
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its records take the place of this node's own name, after this prefix.
@@ -290,6 +290,7 @@ def _saved_position(text: str) -> SavedPosition | None:
 
 
 def _handoffs(data: bytes) -> tuple[Handoff, ...]:
+    """Parse the records of atomic slot migrations, which are stored as this node's name."""
     text = data.decode("latin-1")
     match = re.search(rf",nodename={_HANDOFFS}([^,\s]*)\S*[ \t]+myself", text)
     if match is None:

@@ -3,6 +3,11 @@
 A rule is a function that takes the `Context`, changes the view and emits effects. The context gives two
 guarantees. A message reflects the view at the time it is sent, and a message that depends on unsaved state is
 sent after the save (see `persist`).
+
+A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
+replica takes over.
+In *durable mode* (`terms`), replicas confirm each write. A *marker* in the replication stream numbers a
+durable shard's writes, and lists the nodes of its quorums.
 """
 
 from __future__ import annotations
@@ -190,12 +195,12 @@ class Context:
 
     @property
     def takes_part_in_voting(self) -> bool:
-        """Whether this node tells others who votes without being asked (see reconfiguration.py)."""
+        """Whether nodes other than primaries may vote, so that this node announces its list of voters."""
         return self.settings.replicas_vote or self.settings.witness or not self.view.voters.is_primaries
 
     @property
     def is_follower(self) -> bool:
-        """Whether this node is in a durable shard, but lacks the directive (see durable/followers.py)."""
+        """Whether this node is in a durable shard, but lacks `cluster-durable-replicas` and may not lead."""
         return self.terms is not None and not self.terms.has_directive
 
     @property
@@ -217,6 +222,7 @@ class Context:
         primary = self.myself.primary
         if primary is None:
             return self.offset
+        # A primary that restarted empty must not wait for a replica with no keys that never takes over.
         if primary.has_resigned and self.settings.replica_no_failover and self.dataset.is_empty():
             return 0
         if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
@@ -306,7 +312,8 @@ class Context:
         settings = self.settings
         primary = me.shard_primary
         is_paused = self.manual.offset_is_final and me.is_primary
-        is_recent = self.is_in_sync and self.health is not Health.UNSAVED  # see data_age.py
+        # If we cannot save nodes.conf, it may go on vouching for files that fall behind. So we claim no sync.
+        is_recent = self.is_in_sync and self.health is not Health.UNSAVED
         return Header(
             sender=me.id,
             current_epoch=self.view.current_epoch,

@@ -1,4 +1,8 @@
-"""Whether a node that answers on the bus can also serve."""
+"""Whether a node that answers on the bus can also serve.
+
+The *shared state* is the users, functions and directives that all nodes have alike.
+A *marker* in the replication stream numbers a durable shard's writes, and lists the nodes of its quorums.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,10 @@ class Report(NamedTuple):
     may_lead: bool
     """False if it lacks its shard's data, the shared state, or the directive of a durable shard."""
     is_complete: bool
-    """Without durable mode: whether it has synced since its start, so that its offset is exact."""
+    """In durable mode: whether it still has every write that it has confirmed.
+
+    Otherwise: whether it has synced since its start, so that its offset is exact.
+    """
     link_down_ms: int
     sentinel_port: int
     health: Health

@@ -57,7 +57,7 @@ class NodeStatus(NamedTuple):
     is_paused: bool = False
     """Whether the node has `cluster-layout-paused`, which pauses the controller on all nodes."""
     keeps: str = ""
-    """On a primary with data: the space-separated IDs of the replicas that it has not detached."""
+    """On a primary with data: the space-separated IDs of the replicas that no step may remove yet."""
     data_bytes: int = 0
     """The approximate size of a primary's dataset. It is reported only during resharding."""
     evicts_above: int = 0

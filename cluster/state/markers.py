@@ -1,6 +1,6 @@
 """The values of durable mode: terms, the members of a shard, and the markers that carry them.
 
-A primary puts a marker into the replication stream after each turn's writes. The marker travels with the data
+A primary puts a marker into the replication stream after each batch of writes. It travels with the data
 into AOFs and snapshots, so every copy of a shard knows how recent it is. See docs/internals/durable-mode.md.
 """
 
@@ -41,7 +41,7 @@ class Persistence(Enum):
 
 
 class SavedPosition(NamedTuple):
-    """In nodes.conf: the node is complete if its files reach this position. See completeness.py."""
+    """In nodes.conf: the node has every write that it has confirmed if its files reach this position."""
 
     persistence: Persistence
     position: Position

@@ -2,6 +2,10 @@
 
 It is a state-based CRDT: each part only grows, so copies converge in whatever order they are merged.
 voters/keepers.py replicates it to its *keepers*, the voters that save it.
+
+A *handoff* is the saved state of an atomic slot migration. A *floor* is one move of all slots, with which
+compaction replaces the moves of finished migrations. To be *fenced* means that a node may not act on its old
+state.
 """
 
 from __future__ import annotations

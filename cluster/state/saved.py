@@ -126,6 +126,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     for node in loaded.values():
         node.client_address = client_addresses.get(node.id, NO_CLIENT_ADDRESS)
         node.former_address = former_addresses.get(node.id) if node.noaddr else None
+        # An outdated replica has missed too much to take over. We are one, unless the file says otherwise.
         node.is_outdated = saved.recent_offset is None if node.is_myself else node.id in saved.outdated
     for entry in saved.nodes:
         if entry.primary is not None:

@@ -75,4 +75,5 @@ def own_shard(view: ClusterView) -> Shard:
 
 
 def peer_shard(view: ClusterView, handoff: Handoff) -> Shard:
+    """Return the shard at the other end of an atomic slot migration."""
     return Shard(view, handoff.peer, handoff.peer_shard)

@@ -2,6 +2,8 @@
 
 A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
 term and sequence number of its last marker.
+A *term* is a period with one leader, as in Raft. A node that *promises* a term confirms no write of an
+earlier one.
 """
 
 from __future__ import annotations
@@ -73,7 +75,7 @@ class TermState:
     def __init__(self, shard: str, marker: Marker | None = None, *, has_directive: bool = True) -> None:
         self.shard = shard
         self.has_directive = has_directive
-        """False on a follower. See followers.py."""
+        """Whether `cluster-durable-replicas` is set. Without it, the node is a *follower* and never leads."""
         self.dataset_marker = marker
         """The dataset's last marker. It may be from another shard."""
         self.has_keys = False

@@ -108,7 +108,9 @@ class SavedIdentity:
     def _lets_a_spare_copy(self, message: Message, view: ClusterView) -> bool:
         """Whether a new replica needs the message, and all that it commits this node to is on disk.
 
-        The node may have the last copy of its shard, and only in memory.
+        The node may have the last copy of its shard, and only in memory. An empty node (a *spare*) is
+        attached to it only with its status and its *spec*, the cluster's desired size. In durable mode, it
+        also needs the term in which this node leads.
         """
         if not isinstance(message, Module):
             return False

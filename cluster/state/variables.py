@@ -64,11 +64,13 @@ class Variables:
     spec: Spec | None = variable("charter", None, parse_spec)
     """The cluster's id and the layout in force, if it manages itself."""
     record: Record = variable("clusterRecord", NO_RECORD, parse_record)
+    """The metadata that fences stale nodes."""
     started_with: tuple[Layout, ...] = variable(
         "startedWith", (), parse_layouts, lambda layouts: "+".join(map(format_layout, layouts))
     )
     """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see specs.py)."""
     promises: Promises = variable("foundingPromises", NO_PROMISES, parse_promises)
+    """The plans for a new cluster that this empty node has accepted."""
     is_leaving: bool = flag("leaving")
     """Whether we were sent CLUSTER LEAVE."""
     awaits_copy: bool = flag("awaitsCopy")
@@ -76,9 +78,9 @@ class Variables:
     replaces: frozenset[str] = ids("replaces")
     """The lost nodes whose place we have taken, until all were told to forget them (see newcomer.py)."""
     was_reset: bool = flag("wasReset")
-    """Whether we are alone because of CLUSTER RESET, and so accept no invitation."""
+    """Whether we are alone because of CLUSTER RESET, and so join no cluster by ourselves."""
     recent_offset: int | None = variable("recentOffset", None, parse_number)
-    """Set while this replica is not outdated and its files are current: an offset that they reach."""
+    """Set while this replica may take over and its files are current: an offset that they reach."""
     recent_is_snapshot: bool = flag("recentSnapshot")
     """Whether those files are a snapshot, as opposed to an AOF."""
     retired: frozenset[str] = ids("durableRetired")

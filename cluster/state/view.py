@@ -94,10 +94,13 @@ class Node:
     - `lacks_link_proof` is set if its last header said that it proves no secret on the client port.
     - `has_lost_primary` is set while this replica reports its primary as failing.
     - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
-    - `missed_ms`, `is_outdated`, `reports_sync` and `counts_absence` are explained in data_age.py.
+    - `missed_ms` is how long this replica has been out of sync while its primary worked. `is_outdated` says
+      that it has missed too much to take over. `counts_absence` says that the node tracks this for its peers.
+    - `reports_sync` is set if its last ping said that it is in sync, or came from a server that cannot say.
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
     - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
-    - `record` is its last report of the cluster record. `knows_record` is set if its version has one.
+    - `record` is its last report of the metadata that fences stale nodes. `knows_record` is set if its
+      version has that.
     - `watermark` is its last report for the compaction of that record.
     """
 
@@ -284,7 +287,7 @@ class Roster(NamedTuple):
 
 @dataclass(slots=True)
 class Release:
-    """A slot that waits for the answer to ping number `ping` on `link` (see releases.py)."""
+    """A slot that SETSLOT NODE gives to `target`, once that has answered ping number `ping` on `link`."""
 
     target: Node
     until_ms: int
@@ -347,7 +350,10 @@ class ClusterView(Variables):
 
     @property
     def voter_groups(self) -> list[frozenset[str]]:
-        """The ids in each group of the voter list."""
+        """The ids in each group of the voter list.
+
+        There are two groups during joint consensus. An empty one in the list means the primaries with slots.
+        """
         return [
             group or frozenset(node.id for node in self.nodes.values() if node.owns_slots)
             for group in self.voters.groups
@@ -395,7 +401,10 @@ class ClusterView(Variables):
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
     def is_displaced(self, node: Node) -> bool:
-        """Whether a new node has its hostname, if that was the node's alone, or else its address."""
+        """Whether a new node has its hostname, if that was the node's alone, or else its address.
+
+        That is the evidence that a failed node has lost its disk, and will not return.
+        """
         namesakes = [n for n in self.nodes.values() if n.hostname == node.hostname and n is not node]
         if node.hostname and len(namesakes) <= 1:
             return any(other.has_joined_after(node, self.myself) for other in namesakes)

@@ -1,4 +1,7 @@
-"""The list of voters, and the status in which a node reports it. See docs/internals/voters.md."""
+"""The list of voters, and the status in which a node reports it. See docs/internals/voters.md.
+
+The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
+"""
 
 from __future__ import annotations
 
