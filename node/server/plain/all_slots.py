@@ -4,7 +4,7 @@ How it arises: slots move between the moments at which the shards run it, or the
 Why it matters: one request for each shard would miss a slot, or count or flush it twice.
 The rule: each slot is in one request. A reply says which of its slots it covers, and the others are in the
 next round. `commands/cluster_mode/plain_slots.py` is the primary's side.
-Why it ends: a request that would cover no slot is NACKed, so each reply covers one or is an error.
+Why it ends: a request that would cover no slot is refused and retried, so a reply covers one or is an error.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""When a plain client's refused requests are retried, and for how long."""
+"""When the proxy retries a client's requests that no primary has accepted, and for how long."""
 
 from __future__ import annotations
 

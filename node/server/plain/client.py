@@ -1,4 +1,4 @@
-"""Sends a plain client's requests, keeps their order, and decides which may be retried.
+"""Sends the requests of a client of the proxy, keeps their order, and decides which may be retried.
 
 How it arises: a node refuses a request that it cannot run now (a NACK), or the request's link breaks.
 Why it matters: a write must not run twice, a reply must not lie, and a slot's commands must run in order.
@@ -11,12 +11,16 @@ The rules:
    behind them, so none was overtaken. One that follows a redirect goes alone. Retries wait while the client
    has many unread replies.
 4. If a link breaks, its reads are retried. A write may have run or not, so its client is disconnected.
-5. A request is retried with its user's present permissions, and only if `client_eof.py` allows it.
+5. A request is retried with its user's present permissions, unless its client hung up while it waited.
 
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
 
 An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
+A *link* is the proxy's connection to a primary, for one *identity*: a database, protocol and user.
+An *operation* is one command's requests. If it has a *fallback*, they are valid only on their link, as EXEC
+after WATCH is, and get that reply instead of another route. `HELD` is the NACK of a command that must wait,
+as in CLIENT PAUSE, and `BACKLOG` is the NACK for flow control. Neither times out.
 """
 
 from __future__ import annotations
@@ -206,6 +210,7 @@ class PlainClient(ClientPipeline):
             self._send(request, link)
 
     def pops_received(self, count: int) -> None:
+        """Tell the primaries that the client has received its oldest `count` pops (`at-least-once-pops`)."""
         self.receipts.received(count)
 
     def answer(self, reply: bytes, *, is_pushed: bool = False) -> None:
@@ -282,7 +287,11 @@ class PlainClient(ClientPipeline):
             self.session.send_bytes(reply)
 
     def _handle_interruption(self, operation: Operation, request: Request) -> bool:
-        """If the proxy itself has ended a blocking command, drop or retry it, and return True."""
+        """If the proxy itself has ended a blocking command, drop or retry it, and return True.
+
+        After EOF, one that has found nothing ends the client. One that was unblocked is sent again, so that
+        it runs with the user's present permissions.
+        """
         if self._eof.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
             self._abandon()
         elif (
@@ -305,7 +314,11 @@ class PlainClient(ClientPipeline):
             self.forwarding.blocked.block(self.session, Blocked(BlockReason.FORWARDED, retry=held))
 
     def drained(self) -> None:
-        """Retry a paused client's refused requests, or resume it. Called once none is in flight."""
+        """Retry a paused client's refused requests, or resume it. Called once none is in flight.
+
+        If the client sent EOF while it was stuck, it resumes only after time for a TCP reset has passed. A
+        client that has gone answers the last reply with one, and one that has half-closed does not.
+        """
         if self.requests:
             self._schedule_retry()
             return
@@ -335,7 +348,10 @@ class PlainClient(ClientPipeline):
     # --- retrying ----------------------------------------------------------------------------------
 
     def request_refused(self, request: Request, refusal: Refusal) -> None:
-        """Retry or fail a request that its link will not answer. It has not run, or it only reads."""
+        """Retry or fail a request that its link will not answer. It has not run, or it only reads.
+
+        A client that tracks keys on that link is disconnected, because it may miss invalidations.
+        """
         if request.link is self.tracked:
             self.disconnect(_UNTRACKED)
             return

@@ -14,6 +14,9 @@ A node that is silent tells nothing, so there the clock decides:
   unless a reply settles the matter: a client that has gone answers that with a reset.
 - After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
 - Neither clock runs while replies wait for the client to read them.
+
+A *plain client* has no cluster support, and uses this node as its proxy. A *link* is the proxy's connection
+to a node. A *NACK* is a primary's reply that it has not run a command.
 """
 
 from __future__ import annotations

@@ -33,6 +33,9 @@ def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
     """Whether a command may be in a transaction, which runs on one primary.
 
     `is_whole` means that this primary has all keys of the database.
+
+    Refused are the commands that change the client's connection to the proxy (`ENTRY`, subscriptions), those
+    that must reach all nodes or shards, and those for which one shard's reply would be incomplete.
     """
     place = entry.spec.runs_on
     if place is None:

@@ -1,4 +1,4 @@
-"""The merge that a command declares, and the special ones of reports and logs."""
+"""Picks how the proxy merges several nodes' replies, and has the special merges of reports and logs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ _DEFAULT_COUNT = 10
 
 
 def merge_of(entry: CommandEntry, argv: Arguments, rng: Random) -> Merge:
-    """Return the function that merges the nodes' replies to a command."""
+    """Return the function that merges the nodes' replies to a command.
+
+    An error of any node becomes the reply, except where one success is enough, as for SCRIPT KILL, CLIENT
+    KILL and text reports.
+    """
     merged = entry.spec.merged or Merged.FIRST
     name = entry.spec.name
     merge: Merge

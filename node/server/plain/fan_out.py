@@ -6,6 +6,8 @@ The rule: a node is left out only if the cluster has marked it as failed, or its
 asked until it replies. A best-effort fan-out asks once, waits for at most `BEST_EFFORT_MS`, and says which
 nodes are missing.
 Why it ends: a silent node is marked as failed, or else it is missing once that should have happened.
+
+A *link* is the proxy's connection to a node.
 """
 
 from __future__ import annotations
@@ -39,11 +41,12 @@ def part_of(argv: Sequence[bytes]) -> bytes:
 
 
 def new_links(resp: int, *, is_shared: bool = False) -> LinkSet:
+    """Return an empty set of links with all permissions, in database 0 and this version of RESP."""
     return LinkSet(Identity(0, resp, False, ALL_PERMISSIONS), is_shared=is_shared)
 
 
 def members(forwarding: Forwarding) -> list[Node]:
-    """Return the cluster's nodes, or none while the proxy may not forward. See `Routes.update`."""
+    """Return the cluster's nodes, or none until this node has caught up with the cluster's ACL users."""
     cluster = forwarding.context.cluster
     if cluster is None or forwarding.context.gates.awaits_records:
         return []

@@ -1,4 +1,4 @@
-"""What the plain clients of a node have in common: routes, links, scripts and a timer."""
+"""What all clients of a node's proxy share: routes, links (connections to nodes), scripts and a timer."""
 
 from __future__ import annotations
 
@@ -56,12 +56,13 @@ class Forwarding:
         self.pool.sweep()
 
     def disable_fast_path(self) -> None:
-        """Make Python check the next command of every plain client."""
+        """Make Python check each client's next command, instead of letting the compiled loop forward it."""
         for session in self.context.sessions.values():
             if session.forwarding is not None:
                 session.forwarding.session_changed()
 
     def _detect_own_stall(self) -> None:
+        """Note when this process resumes after a hang. Clients may have given up on their unread commands."""
         now_ms = self.context.keyspace.steady_ms
         if now_ms - self._followed_ms > max(self.context.config.cluster_node_timeout, _MIN_HANG_MS):
             self.resumed_ms = now_ms

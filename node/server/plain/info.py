@@ -1,4 +1,4 @@
-"""INFO for a plain client: that of its database's primary, with the cluster's totals.
+"""INFO for a client of the proxy: that of its database's primary, with the cluster's totals.
 
 Libraries send INFO whenever they connect. So its fan-out is best-effort, and concurrent clients share one.
 """
@@ -62,7 +62,7 @@ class ClusterInfo:
         """Run INFO, with a fan-out if the wanted sections have totals."""
         data = encode_command(argv)
         wanted = [word.decode("latin-1").lower() for word in argv[1:]]
-        if wanted == ["server"] and not client.session.db.index:  # the tool needs it most without a primary
+        if wanted == ["server"] and not client.session.db.index:  # `shoal` needs it even without a primary
             client.answer(encode(entry.handler(client.session, b"server"), client.session.resp))
             return
         if not cluster_info.needs_all_nodes(wanted):

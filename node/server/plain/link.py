@@ -1,4 +1,9 @@
-"""A link: the connection on which a proxy sends commands to one primary."""
+"""A link: the connection on which a proxy sends commands to one primary.
+
+A primary that cannot run a command now replies with a *NACK*. It then skips all commands until the proxy
+sends the *fence*, so that none overtakes the retry (go-back-N). `HELD` is the error in a NACK that only means
+"wait", as during CLIENT PAUSE.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +77,7 @@ class Refusal(NamedTuple):
 
 
 BACKLOG = Refusal(HELD, is_skipped=True)
-"""A NACK for flow control, which counts as no attempt. Compare it by identity. See `nack_backlog`."""
+"""A NACK for flow control, which counts as no attempt. Compare it by identity."""
 
 
 class Sender(Protocol):
@@ -152,12 +157,16 @@ class Link(LinkPipeline):
             self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
 
     def note_delay(self) -> None:
-        """Record that the handshake is slow. See `is_new`."""
+        """Record that the handshake is slow, so that the link is no longer `is_new` once the clock moves."""
         self._delayed_ms = self._context.keyspace.steady_ms
 
     @property
     def is_new(self) -> bool:
-        """Whether it is opening, and no earlier turn found that slow. This process may have stalled."""
+        """Whether the link is opening, and that was not found slow before this event-loop iteration.
+
+        A client that sends EOF meanwhile is not taken to have given up. Elapsed time alone would not do,
+        because this process itself may have stalled.
+        """
         return self.incarnation is None and self._context.keyspace.steady_ms <= self._delayed_ms
 
     def withdraw(self, request: Request) -> None:
@@ -276,7 +285,8 @@ class Link(LinkPipeline):
     def close(self, reason: str, *, in_order: bool = False) -> None:
         """Close the link. Reads in flight are retried, and the clients of writes are disconnected.
 
-        `in_order` tells the other node that the client has received all replies. See `pop_log.py`.
+        `in_order` tells the other node that the client has received all replies. Otherwise, under
+        `at-least-once-pops`, that node pushes the elements of unacknowledged pops back.
         """
         if self.is_closed:
             return

@@ -1,5 +1,6 @@
-"""Opens, shares and closes the links of a proxy.
+"""Opens, shares and closes *links*: the proxy's connections to the nodes.
 
+Clients share links if they have the same *identity*: database, protocol, NO-TOUCH flag and ACL user.
 An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
 """
 
@@ -73,7 +74,10 @@ class LinkPool:
         links.on_close(link)
 
     def _incarnation_of(self, node: Node, dataset: bytes) -> Incarnation:
-        """Return a node's current incarnation. A new `dataset` ends the previous one."""
+        """Return a node's current incarnation. A new `dataset` ends the previous one.
+
+        `dataset` is the node's run id and its number of full syncs, so it changes when writes may be lost.
+        """
         incarnation = self._incarnations.get(node)
         if incarnation is None or incarnation.dataset != dataset:
             if incarnation is not None:

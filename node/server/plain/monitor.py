@@ -1,6 +1,9 @@
 """MONITOR for a plain client. Each node shows the commands of its own clients, and those of scripts.
 
 Like a subscriber, the client is disconnected when it could miss some: if a link breaks or a node appears.
+
+A *plain client* has no cluster support, and uses this node as its proxy. A *link* is the proxy's connection
+to a node.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 A *dedicated link* is a connection from the proxy to a node that no other client shares.
 A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
+`part_of` wraps a command in PLAIN-PART, so that a node answers only for itself.
 """
 
 from __future__ import annotations
@@ -66,7 +67,11 @@ class NodeCommands:
         )
 
     def find_script(self, client: PlainClient, digest: bytes, then: Callable[[], None]) -> None:
-        """Ask all nodes for the body of a script, and call `then`. See `script_registry.py`."""
+        """Ask all nodes for the body of a script, and call `then`.
+
+        The client may have loaded it through another node. With the body, this proxy can load it on whichever
+        primary the EVALSHA reaches.
+        """
         argv = renamed(self._forwarding.context.config, b"SCRIPT", b"SHOW", digest)
         fan_out = FanOut(
             self._forwarding,

@@ -1,8 +1,12 @@
 # cython: annotation_typing=False
 """Matches replies to requests. Each request is in two queues, its client's and its link's.
 
-A link answers in the order of its requests, and a client needs the replies in the order of its own. Replies
-are never decoded. `link.py` and `client.py` add the rare cases.
+A *link* is the proxy's connection to a primary. It answers in the order of its requests, and a client needs
+the replies in the order of its own. Replies are never decoded. `link.py` and `client.py` add the rare cases.
+
+A *NACK* is a line that begins with `?`: the primary has not run a command, and skips those behind it.
+An *operation* merges the replies to a command's requests. An *incarnation* is a primary's time without a
+restart, demotion or full sync, any of which may lose writes.
 
 A compiled node builds this file with the C types in `native/`. It names a method by its class, because
 otherwise each call would look for an override.
@@ -149,7 +153,7 @@ class ClientPipeline:
         self.is_paused = False
         """Whether further commands wait until there is no request."""
         self.written: set[object] = set()
-        """The incarnations in which it has written."""
+        """The incarnations in which it has written, which its next WAIT asks."""
 
         self.only_slot = -1
         """The slot of its requests if they have no keys, or -1. Other commands must not overlap them.

@@ -1,10 +1,10 @@
-"""Takes the place of the `Dispatcher` for the clients of a plain port.
+"""Dispatches the commands on the plain port, the proxy for *plain clients*, which have no cluster support.
 
-It checks the gates that are `on_proxy`: those of the client's login, permissions and state. The others are
-checked by the primary that runs the command.
+It checks only the client's login, permissions and state. The primary that runs a command checks the rest.
 
-A *dedicated link* is a connection from the proxy to a node that no other client shares.
-A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
+A *link* is the proxy's connection to a node. A *dedicated* one is shared with no other client. A client's
+`home_slot` routes all keys of its database, or is -1 if they are spread over the shards. Its `nearest_slot`
+routes its commands without keys. *Shared state* replicates users, functions and directives to all nodes.
 """
 
 from __future__ import annotations
@@ -89,7 +89,12 @@ class PlainPort:
         session.skips_confirmation = True
 
     def execute(self, session: Session, argv: Arguments) -> None:
-        """Start a command, or pause the client if its earlier requests must be answered first."""
+        """Start a command, or pause the client if its earlier requests must be answered first.
+
+        They must be if the command could overtake them, if too many are under way, or if the client needs
+        other links because its database, protocol or user (its *identity*) has changed. An unknown script is
+        first fetched from the other nodes.
+        """
         client = cast(PlainClient, session.forwarding)
         entry = self._dispatcher.table.look_up(argv)
         lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
@@ -118,6 +123,7 @@ class PlainPort:
             client.enable_fast_path()
 
     def _start_after_wait(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
+        """Start a command after the search for its script, unless the client has hung up meanwhile."""
         if not client.end_if_abandoned():
             self._start(client, entry, argv)
 
@@ -155,6 +161,7 @@ class PlainPort:
         return entry.names_keys or entry.spec.name == "PUBLISH"
 
     def _is_tracked_pop(self, entry: CommandEntry) -> bool:
+        """Whether the primary keeps this pop's element until the client is known to have received it."""
         return self._context.config.at_least_once_pops and entry.spec.name in POPS
 
     def _refuse(
@@ -227,6 +234,7 @@ class PlainPort:
     # --- on the proxy ------------------------------------------------------------------------------
 
     def _run_here(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Run a command on the proxy. If it ends a watch, subscription or tracking, end that on the links."""
         session = client.session
         runner = self._runner
         name = entry.spec.name
@@ -273,7 +281,11 @@ class PlainPort:
     # --- on the primaries --------------------------------------------------------------------------
 
     def _forward(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        """Send a command to the owner of its keys. MGET and its kin are split by slot."""
+        """Send a command to the owner of its keys. MGET and its kin are split by slot.
+
+        A command that may block or take long gets a dedicated link, so that it holds up no other client. So
+        does a pop under `at-least-once-pops`: if that link breaks, the primary pushes the element back.
+        """
         parts = Parts({client.home_slot: argv}) if client.home_slot >= 0 else parts_of(entry, argv)
         requests = [
             Request(
@@ -289,7 +301,7 @@ class PlainPort:
         operation.timeout = timeout_for(client.session, entry, argv, client.session.steady_ms)
         if entry.spec.name == "XREAD":
             blocking_commands.pin_stream_ids(operation, client.session, entry, argv)
-        if self._is_tracked_pop(entry):  # the end of its link must return the element
+        if self._is_tracked_pop(entry):
             operation.links = client.dedicated_links
             operation.merge = partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
@@ -309,6 +321,7 @@ class PlainPort:
         self._forward(client, entry, argv)
 
     def _ask_all_slots(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Run a command such as KEYS on each slot exactly once. A database above 0 needs only its shard."""
         if client.session.db.index:
             self._forward(client, entry, argv)
         else:
@@ -347,9 +360,10 @@ class PlainPort:
 
 
 def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int:
-    """Return the `ClientPipeline.only_slot` that a command needs.
+    """Return the slot that routes a keyless command in a spread database, or -1 for any other command.
 
-    In a spread database, commands without keys overlap only with each other.
+    Commands are in flight together only if this value is equal. So a PUBLISH cannot overtake a write that
+    went to another shard.
     """
     if client.home_slot >= 0 or client.session.transaction is not None:
         return -1
@@ -358,7 +372,7 @@ def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int
 
 
 def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
-    """Record whether a pop of `at-least-once-pops` needs a receipt, and return its reply."""
+    """Return a pop's reply. If it has an element, note that the client has yet to acknowledge that."""
     has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
     client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
     return replies[0]

@@ -1,10 +1,13 @@
-"""`at-least-once-pops` for a plain client: tells the primaries which of its pops it has received.
+"""Tells the primaries which pops a client of the proxy has received, for `at-least-once-pops`.
 
-How it arises: a primary takes a client's next input as the receipt of a pop (`writes/pop_log.py`).
-Why it matters: input on a link proves nothing. The proxy may have held that command back, while the reply has
-yet to reach the client. And the client's next command may go to another shard.
-The rule: the proxy applies that rule to its client, and then sends `PLAIN-RECEIVED` on the links concerned.
-It names how many later pops are still open, so that a receipt can be skipped without harm.
+A primary keeps a popped element until it has a *receipt*, and pushes it back if the connection breaks first.
+From a direct client, any input after the reply is the receipt.
+
+Input on a *link*, the proxy's connection to a primary, proves nothing. The proxy may have held that command
+back, while the reply has yet to reach the client. And the client's next command may go to another shard.
+
+So the proxy waits for its client's next input, and then sends `PLAIN-RECEIVED` on the links concerned. It
+names how many later pops are still open, so that a receipt can be skipped without harm.
 """
 
 from __future__ import annotations

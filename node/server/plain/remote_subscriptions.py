@@ -7,6 +7,7 @@ Why it matters: one server delivers those messages. But a database must work wha
 The rule: the proxy also subscribes on each other shard on which such a message can arise. That is
 best-effort: a fault there does not disconnect the client. Each message arises on one shard, so it comes once.
 
+A *link* is the proxy's connection to a node.
 A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
@@ -68,6 +69,7 @@ class RemoteSubscriptions:
         self._await_links(iter(list(self._link_sets.values())), then)
 
     def _await_links(self, link_sets: Iterator[LinkSet], then: Callable[[], None]) -> None:
+        """Wait for each busy link in turn. The reply to a PING shows that its earlier commands have run."""
         for links in link_sets:
             if busy := [node for node, link in links.by_node.items() if link.requests]:
                 ping = encode_command(renamed(self._forwarding.context.config, b"PING"))

@@ -37,12 +37,16 @@ class Routes:
         return [part for part in (*parts, slots - sum(parts)) if part]
 
     def update(self) -> bool:
-        """Copy the slots' owners from the cluster view. Returns whether any route has changed."""
+        """Copy the slots' owners from the cluster view. Returns whether any route has changed.
+
+        Nothing is copied while this node catches up with the cluster's ACL users, because the users of its
+        clients may have been deleted.
+        """
         cluster = self._context.cluster
         if cluster is None:
             return False
         self.is_single_shard = self._context.config.cluster_single_shard and bool(sole_owner(cluster.view))
-        if self._context.gates.awaits_records:  # its clients' users may have been deleted
+        if self._context.gates.awaits_records:
             return False
         nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
         own = cluster.view.myself.shard_primary

@@ -6,6 +6,8 @@ Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis
 transaction.
 The rule: the proxy remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
 For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
+
+A *link* is the proxy's connection to a node.
 """
 
 from __future__ import annotations

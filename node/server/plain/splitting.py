@@ -31,6 +31,7 @@ class Parts(NamedTuple):
 
 
 def may_split(entry: CommandEntry) -> bool:
+    """Whether a multi-key command may run as one command for each slot, as MGET, MSET and DEL may."""
     is_declared = "request_policy:multi_shard" in entry.spec.tips
     return entry.key_slice is not None and (is_declared or entry.spec.name in ("JSON.MGET", "FT.MGET"))
 

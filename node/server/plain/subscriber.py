@@ -3,11 +3,13 @@
 How it arises: key events and shard channels exist only on the primary that has the key or the slot.
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
 The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
-another primary is concerned now, the client is disconnected. `remote_subscriptions.py` has the exception.
+another primary is concerned now, the client is disconnected. Only the extra subscriptions for other
+databases' messages (`RemoteSubscriptions`) are best-effort.
 
 Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
 the bus, and PUBLISH would not count the client. They all take one link, which keeps their order.
 
+A *link* is the proxy's connection to a node.
 A *plain client* has no cluster support. The *nearest* shard is the proxy's own, if that works.
 A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
@@ -63,7 +65,11 @@ class Subscriber:
         client.forwarding.route_watchers[self._check_routes] = None
 
     def subscribe(self, kind: Kind, names: Arguments) -> None:
-        """Subscribe on the other shards where that is needed, and then on the names' own primaries."""
+        """Subscribe on the other shards where that is needed, and then on the names' own primaries.
+
+        Shard channels and catch-all patterns need the others, because their messages can also arise in a
+        database that lives there.
+        """
         needs_other_shards = False
         for name in names:
             if (kind, name) not in self._sources and (kind is Kind.SHARD or self._is_catch_all(kind, name)):

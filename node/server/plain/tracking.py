@@ -1,10 +1,11 @@
-"""CLIENT TRACKING for a plain client in a whole database.
+"""CLIENT TRACKING for a client of the proxy in a whole database.
 
 How it arises: a primary tracks what one connection reads, and sends the invalidations there.
 Why it matters: after a read on another link, or a lost invalidation, the client's cache stays stale for ever.
-The rule: all its commands take one link of its own. If that breaks, NACKs a command or no longer leads
+The rule: all its commands take one link of its own. If that breaks, refuses a command or no longer leads
 to the whole database, the client is disconnected. Clients empty their caches then.
 
+A *link* is the proxy's connection to a node.
 A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
@@ -59,7 +60,10 @@ def _check_possible(client: PlainClient, options: Arguments) -> None:
 
 
 def command_started(client: PlainClient, entry: CommandEntry | None) -> None:
-    """End CLIENT CACHING where one server would, even if the primary has not seen the command."""
+    """End CLIENT CACHING where one server would, even if the primary has not seen the command.
+
+    The PING uses up the flag on the primary, which would otherwise apply it to a later read.
+    """
     is_over = client.session.transaction is None and not (entry and entry.spec.name.startswith("CLIENT|"))
     if is_over and client.tracked is not None:
         client.caching = None

@@ -122,7 +122,11 @@ def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
 def _operation_for(
     client: PlainClient, transaction: Transaction, entry: CommandEntry, argv: Arguments
 ) -> Operation:
-    """Make one request of a transaction, or one for each slot if it may be split. Raises CROSSSLOT."""
+    """Make one request of a transaction, or one for each slot if it may be split. Raises CROSSSLOT.
+
+    Splitting gives up atomicity, so it needs `cluster-plain-split-transactions`. WATCH or a condition on EXEC
+    forbids it, because those must decide for the whole transaction.
+    """
     config = client.forwarding.context.config
     slots = {client.home_slot}
     if client.home_slot < 0:
