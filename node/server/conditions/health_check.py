@@ -1,6 +1,10 @@
-"""Derives a node's health from its conditions. The node reports it to its peers.
+"""Derives the health that a node reports to its peers from its *conditions*, such as a full disk.
 
-If the result has a `why_not_serving`, a primary hands over: see `shoal.cluster.failover.resignation`.
+If the result has a `why_not_serving`, a primary asks a replica to take over.
+
+From mild to severe: DELAYED is expected to pass. IN_SCRIPT is a long script that has written, and STUCK one
+that is overdue. DISK_ERROR is about the data files. UNSAVED is about nodes.conf, without which a node cannot
+vote. CUT_OFF is a primary without a local fault that cannot work with its peers over their client ports.
 """
 
 from __future__ import annotations
@@ -69,13 +73,15 @@ def failed_snapshot(server: ServerParts) -> HealthChanged:
 
 
 def failed_rewrite(server: ServerParts) -> HealthChanged:
+    """Rate a node that cannot create its AOF. It still accepts writes, so it asks for no failover."""
     return HealthChanged(Health.DISK_ERROR)
 
 
 def unsaved(server: ServerParts) -> HealthChanged:
     """Rate a node that cannot save nodes.conf.
 
-    A primary hands over only if it must save its term or its position before it can confirm writes.
+    A primary hands over only if it must save durable mode's term or replication position before it can
+    confirm writes.
     """
     assert server.cluster is not None
     terms = server.cluster.machine.terms
@@ -87,6 +93,7 @@ def unsaved(server: ServerParts) -> HealthChanged:
 
 
 def catching_up(server: ServerParts) -> HealthChanged:
+    """Rate a node that serves no keys until it has fetched the cluster's users, functions and directives."""
     return _cut_off(server, "it cannot catch up with the shared state")
 
 

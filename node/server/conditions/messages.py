@@ -1,6 +1,10 @@
 """The messages and remedies of `table.py` that depend on the node's state.
 
 A function for a message returns an empty string while its condition is not active.
+
+A *self-managing* cluster forms itself from seed addresses, and keeps the shards and replicas of
+`cluster-layout`. A *spare* is an empty node that waits for a place in it, and a *witness* only votes. In
+*durable* mode, writes wait for replicas, and a primary must win a Raft-like *term* in its shard.
 """
 
 from __future__ import annotations
@@ -120,6 +124,7 @@ def rollout(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def catching_up_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    """Advise on a node that cannot fetch the cluster's users, functions and directives from a majority."""
     missing = server.shared_state.peers.describe_missing()
     remedy = "Give it their cluster-secret." if DIFFERENT in missing else PEER_LOGIN
     if DENIED in missing:
@@ -221,6 +226,7 @@ def _needs_spare(server: ServerParts) -> bool:
 
 
 def overdue_handoff(server: ServerParts) -> str:
+    """Report slots that an atomic migration has paused for a node timeout, to change their owner."""
     is_overdue = server.context.keyspace.steady_ms >= server.gates.handoff_deadline_ms
     return "the handoff of migrating slots does not end" if is_overdue else ""
 
@@ -241,6 +247,7 @@ def crash_loop(server: ServerParts) -> str:
 
 @in_cluster
 def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report that most *keepers* are unreachable: the nodes that save the metadata to fence stale nodes."""
     return "" if cluster.machine.reaches_keepers else "reaches no quorum of the cluster record's keepers"
 
 

@@ -1,4 +1,7 @@
-"""Reports the active conditions to the probes, INFO and the log."""
+"""Reports the active conditions to the probes, INFO and the log.
+
+A *condition* is a state in which the node is not in full service, such as a full disk.
+"""
 
 from __future__ import annotations
 

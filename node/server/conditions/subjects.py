@@ -9,12 +9,13 @@ from shoal.node.server.conditions.condition import ServerParts
 
 
 def awaited_members(server: ServerParts) -> frozenset[str]:
-    """Return the nodes that keep this one from winning a durable term."""
+    """Return the nodes that keep this one from leading its durable shard. They may have newer writes."""
     terms = server.cluster.machine.terms if server.cluster is not None else None
     return terms.awaited if terms is not None else frozenset()
 
 
 def unreachable_keepers(server: ServerParts) -> frozenset[str]:
+    """Return the failed or unknown *keepers*: the nodes that save the metadata to fence stale nodes."""
     assert server.cluster is not None
     view = server.cluster.view
     return view.record.keepers.ids - {node.id for node in view.nodes.values() if node.is_working}
@@ -37,7 +38,10 @@ def stray_slots(server: ServerParts) -> int:
 
 
 def find_stray_slots(server: ServerParts) -> Iterator[int]:
-    """Yield the slots of other shards in which this primary has keys, although no migration involves them."""
+    """Yield the slots of other shards in which this primary has keys, although no migration involves them.
+
+    A database above 0 that lives on one shard counts as the single slot that routes it.
+    """
     cluster = server.cluster
     if cluster is None or not cluster.view.myself.is_primary:
         return

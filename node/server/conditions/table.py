@@ -1,6 +1,7 @@
 """Every condition that keeps a node from serving, with its remedy. Causes come before their consequences.
 
-`Condition` explains the columns. A condition that closes a gate is bound to a name, for `gate_table.py`.
+The columns are a code, what it stops, a message and a remedy. A condition is active while `when` holds and
+its message is not empty. One that refuses or delays commands is bound to a name, for `gate_table.py`.
 """
 
 from __future__ import annotations

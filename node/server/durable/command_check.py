@@ -44,13 +44,18 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
 
 
 def is_frozen_read(gates: Gates, entry: CommandEntry) -> bool:
-    """Whether a read must wait like a write, because a failover or a shutdown allows no marker now."""
+    """Whether a read must wait like a write, because a failover or a shutdown allows no marker now.
+
+    Both freeze the replication offset, and a linearizable read needs a new marker. It may still share one
+    that an earlier command has requested.
+    """
     is_frozen = gates.pause.failover_until_ms or gates.pause.shutdown_until_ms
     needs_marker = gates.sends_markers and gates.has_linearizable_reads and is_about_keys(entry)
     return bool(is_frozen) and needs_marker and not gates.marker_requests
 
 
 def is_about_keys(entry: CommandEntry) -> bool:
+    """Like `uses_data`, but without sharded Pub/Sub, whose channels are only routed like keys."""
     return uses_data(entry) and not entry.spec.names_shard_channels
 
 

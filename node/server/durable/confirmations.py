@@ -2,6 +2,11 @@
 
 A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it.
+
+The *members* are the shard's nodes that count for quorums, like a Raft configuration. Each marker names them.
+A *write quorum* is the primary and `cluster-durable-replicas` other members. A *takeover quorum* elects the
+leader of a term, and overlaps with every write quorum. The *cluster record* is metadata that a quorum of the
+whole cluster saves. A node that lacks the marker in it may not lead.
 """
 
 from __future__ import annotations
@@ -95,9 +100,10 @@ class Confirmations(Tally):
             self._send(term, marker.shard, marker.members)
 
     def send_last_marker(self) -> None:
-        """Send a final marker.
+        """Send a final marker when durable mode is turned off.
 
-        When the mode ends, get ahead of absent replicas. No marker will show the writes that they miss.
+        Later writes get no markers. Without this one, an absent replica that misses them would look up to
+        date when the mode is turned on again.
         """
         if self._marker is not None and not self._stream.is_frozen:
             self._send(self._marker.term, self._marker.shard, self._marker.members)
@@ -106,6 +112,8 @@ class Confirmations(Tally):
         """Send the first marker of a term.
 
         Keep the members of the last term. They may change once this marker has reached their quorum.
+
+        A shard's first term, and one that TAKEOVER has forced, begin with this node as the only member.
         """
         stream = self._stream
         last = self._stream.marker
@@ -237,7 +245,8 @@ class Confirmations(Tally):
     def _wanted_members(self, state: TermState, current: Members) -> Members:
         """Return the members that the shard should have.
 
-        Replicas that have caught up are added. A failed or stalled member stays until it is replaced.
+        Replicas that have caught up are added. A failed or stalled member stays until it is replaced. So does
+        one that the cluster is taking out of the shard (`detached`).
         """
         nodes = self._view.nodes
         working = self.working_replicas & self._acknowledged.keys() & state.nodes

@@ -3,6 +3,10 @@
 A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it. A *turn* is one iteration of the event loop, and a *gate* is a check before a
 command runs.
+
+A *quick turn* is one that the compiled loop ends without reviewing the gates or the *members*, the nodes that
+count for quorums. A dataset's *position* is its last marker. nodes.conf may name a position, so that a
+restarted node whose files reach it knows that it has lost no confirmed write.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ UNCONFIRMED = "Too few replicas have confirmed the latest writes of this shard"
 class DurableMode:
     """The server's side of durable mode.
 
-    Exists with `cluster-durable-replicas`, and on a follower (see `shoal.cluster.durable.followers`).
+    Exists with `cluster-durable-replicas`, and on a node that lacks it in a durable shard.
     """
 
     def __init__(
@@ -148,7 +152,10 @@ class DurableMode:
             self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
 
     def _advance(self) -> bool:
-        """Send a due marker, and review members and gates. Return whether there may be new effects."""
+        """Send a due marker, and review members and gates. Return whether there may be new effects.
+
+        A replica only reconnects if it has promised a new term, because its primary may not lead that.
+        """
         context = self._context
         if self._cluster.machine.terms is None:
             return False
@@ -182,7 +189,12 @@ class DurableMode:
             self._had_replicas_ms = self._context.keyspace.steady_ms
 
     def _update_gates(self, confirmations: Confirmations, *, is_unused: bool) -> None:
-        """Decide whether commands run, wait or are refused, and drop held replies that can never be sent."""
+        """Decide whether commands run, wait or are refused, and drop held replies that can never be sent.
+
+        Writes wait while replicas are missing or confirm nothing, and get NOREPLICAS once they have been
+        missing for `RECONNECT_MS`. A `problem` refuses reads too, because the data may be stale or
+        unconfirmed. A lone node without slots or keys (`is_unused`) needs no replicas.
+        """
         context = self._context
         gates = self._context.gates
         state = self.state

@@ -6,8 +6,8 @@ Why it matters: a client that gives up on the reply to a pop has lost the elemen
 error for a pop may exit. Each retry of any other write would run again.
 The rule: no write starts while it cannot be confirmed. A pop waits for as long as that lasts. Another write
 waits until absent replicas have had time to reconnect, and then gets NOREPLICAS. For stalled ones, it waits
-until `repl-timeout`. While a single shard has a short outage (see `cluster/outage.py`), every command waits
-that could not be served.
+until `repl-timeout`. With `cluster-single-shard`, every command that could not be served waits at first
+(`delays_clients`), for up to a node timeout plus five seconds.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ _COLLECTIONS = frozenset({"list", "set", "sorted-set"})
 def waits_for_outage(
     context: ServerContext, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
 ) -> bool:
-    """Whether to postpone this command until the shard can serve or confirm it."""
+    """Whether to postpone this command until the shard can serve or confirm it.
+
+    Writes and linearizable reads wait while the replicas may only be reconnecting or slow. After that, only
+    pops do. On a proxy's connection (`is_link`), which clients may share, only blocking pops do.
+    """
     gates = context.gates
     cluster = context.cluster
     if cluster is None or session.is_replica_link or not uses_keys(entry):

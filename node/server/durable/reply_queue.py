@@ -1,5 +1,11 @@
 # cython: annotation_typing=False
-"""The part of `HeldReplies` that runs in every turn. It is compiled with `native/reply_queue.pxd`."""
+"""Holds replies in durable mode until enough replicas have the writes that they may depend on.
+
+A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+write quorum has applied it. `outgoing` lists the sessions whose output the event loop sends next.
+
+This is the hot path of `HeldReplies`. It is compiled with `native/reply_queue.pxd`.
+"""
 
 from __future__ import annotations
 

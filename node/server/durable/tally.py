@@ -1,7 +1,12 @@
 # cython: annotation_typing=False
-"""The part of `Confirmations` that runs in every turn. It is compiled with `native/tally.pxd`.
+"""Counts which writes of a durable primary are confirmed. It is the hot path of `Confirmations`.
 
-It names its helpers by their class, because otherwise each call would look for an override.
+A *marker* is a record in the replication stream that numbers the writes before it. It names the *members*,
+the nodes that count for quorums: one set, or the old and the new during a change (joint consensus). It is
+*confirmed* once a *write quorum* has applied it: the primary and `cluster-durable-replicas` other members.
+
+This file is compiled with `native/tally.pxd`. It names its helpers by their class, because otherwise each
+call would look for an override.
 """
 
 from __future__ import annotations
@@ -91,7 +96,10 @@ class Tally:
         return is_enough and Tally._is_quorum(self, marker, holders)
 
     def _is_quorum(self, marker: Marker, holders: AbstractSet[str]) -> bool:
-        """Whether the holders are a write quorum of each set of members in the marker."""
+        """Whether the holders are a write quorum of each set of members in the marker.
+
+        Fewer than `copies` are enough if they are all the members that an operator has left in the shard.
+        """
         for members in marker.members:
             is_enough = len(members.ids & holders) >= members.copies  # the usual case needs no Python call
             if not (is_enough or members.is_write_quorum(holders, self._in_shard)):
