@@ -3,6 +3,10 @@
 The machine's effects join the server's own, in order. The runtime performs those that need a socket or the
 disk, and passes the rest to `apply`. So a change of role waits for nodes.conf to be saved, just as a message
 does.
+
+An *effect* is an action that the machine requests. The *gates* are the flags that are checked before a
+command runs. An *open* slot is marked as migrating or importing. `machine.terms` exists only in durable mode,
+where writes wait for replicas.
 """
 
 from __future__ import annotations
@@ -417,7 +421,10 @@ class ClusterMode:
             self._single_shard.update()
 
     def _apply_handoffs(self) -> None:
-        """Pause and hide slots as the records of atomic migrations require."""
+        """Pause the slots that an atomic migration is handing over, and hide its copies from clients.
+
+        A copy is the target's keys before it owns the slots, or the source's afterwards.
+        """
         gates = self._context.gates
         keyspace = self._context.keyspace
         paused = paused_slots(self.view)
@@ -460,7 +467,10 @@ class ClusterMode:
         self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
 
     def dataset_copied(self, *, is_related: bool) -> None:
-        """Report a full sync."""
+        """Report a full sync, and note in the AOF which shard the data now belongs to.
+
+        `is_related` is False if the old and the new dataset are known to have begun separately.
+        """
         self.step(DatasetCopied(self._followed, is_related))
         self._replication.provenance.record_shard(self.machine.data_shard)
 

@@ -5,6 +5,8 @@ Why it matters: the database would stay on a node that no longer serves it. Nor 
 because its commands may use any of its keys.
 The rule: a home slot opens or changes its owner in this way only while its database is empty. Routing then
 refuses the database's commands until the slot is closed (`cluster/routing.py`).
+
+A *whole database* is one above 0 whose keys all live on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

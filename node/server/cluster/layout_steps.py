@@ -1,4 +1,7 @@
-"""Applies the layout steps that need more than the state machine (see cluster/layout/controller.py)."""
+"""Starts the migrations and resets with which a self-managing cluster reaches its layout.
+
+The *layout* is the wanted number of shards and replicas. `cluster/layout/controller.py` plans the steps.
+"""
 
 from __future__ import annotations
 

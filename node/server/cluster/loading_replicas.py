@@ -1,7 +1,8 @@
 """A primary that has started from its files does not serve while its replicas load theirs.
 
 How it arises: a whole shard restarts, and the primary has an old volume. That is often the smallest one.
-Why it matters: a replica shows its stamp only after loading, and a primary yields only until its first write.
+Why it matters: a replica shows how recent its data is only after loading. And a primary lets a replica with
+newer data take over only until its own first write.
 The rule: a loading node is not on the bus, so the primary sends PING to its client port. Each LOADING starts
 the primary's delay again.
 Why it ends: the replica finishes, stops answering or exits. One that fails after a LOADING is not asked

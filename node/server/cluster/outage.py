@@ -12,6 +12,9 @@ Why it ends: an outage is short for a node timeout plus `GRACE_MS`. A primary th
 node timeout when it notices, so only `GRACE_MS` is left.
 
 `durable/outage_check.py` picks the commands that wait, also in a cluster of several shards.
+
+A *single shard* is a cluster whose only primary also serves *plain clients*, which have no cluster support.
+The *gates* are the flags that are checked before a command runs.
 """
 
 from __future__ import annotations

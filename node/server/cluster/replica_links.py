@@ -1,4 +1,4 @@
-"""Describes a primary's replication links, for `shoal.cluster.health.replica_progress`."""
+"""Describes a primary's replication links, so that the cluster's state machine detects stalled replicas."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ def _node_id(myself: Node, replica: Replica) -> str:
 
 
 def _describe(replica: Replica, stream: ReplicationStream) -> ReplicaLink:
+    """Summarize a link. Its `position` need only change with progress, so during a sync it is a time."""
     is_online = replica.is_online and replica.has_acknowledged
     return ReplicaLink(
         connection=replica.session.id,

@@ -1,7 +1,7 @@
 """Lets a SCAN go on in another process.
 
 How it arises: a cursor holds a slot and a position in it. Positions follow a hash whose seed each process
-picks for itself. Through the plain port, the next call may reach a new primary.
+picks for itself. Through the proxy, the next call may reach a new primary.
 Why it matters: that node would skip the keys which lie before the position in its own order.
 The rule: a position leaves this process only as a random *ticket*. With an unknown one, the slot starts
 again. SCAN may return a key twice, so that is allowed.

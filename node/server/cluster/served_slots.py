@@ -20,7 +20,9 @@ class ServedSlots:
     def update(self, view: ClusterView, paused: int, exported: int = 0) -> None:
         """Rewrite the entries that have changed.
 
-        `paused` and `exported` are the slot sets of atomic migrations.
+        `paused` and `exported` are the slot sets of atomic migrations. Paused, migrating and importing slots
+        need the full checks, which may hold or redirect a command. Exported ones are served only for reads,
+        because their writes must also go to the target. A replica serves its primary's slots after READONLY.
         """
         myself = view.myself
         busy = paused | view.migrating_bits | view.importing_bits

@@ -1,6 +1,8 @@
 """Delays the reply to SETSLOT NODE on a slot's owner until the slot has moved.
 
-See `cluster/slot_owners/releases.py`.
+If the owner let go at once and the target died before announcing its claim, the slot would have no owner.
+So the owner first pings the target. This pending *release* ends with the answer, or fails after the node
+timeout (`cluster/slot_owners/releases.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds out whether a primary would let this node replicate (see `shoal.cluster.replacement.newcomer`)."""
+"""Finds out whether a primary would let this node replicate, before this node replaces a lost one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from shoal.node.server.state.link_login import own_credentials
 class TrialLogin:
     """Tests this node's replication credentials on one primary at a time.
 
-    A witness needs no `masterauth` otherwise, so it may use its own password.
+    A witness, which only votes, needs no `masterauth` otherwise, so it may use its own password.
     """
 
     def __init__(self, context: ServerContext, links: PeerLinks) -> None:

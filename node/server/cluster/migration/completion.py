@@ -1,4 +1,12 @@
-"""Finishes a migration from its record alone, so that a restarted or promoted primary can do it too."""
+"""Finishes a migration from its record alone, so that a restarted or promoted primary can do it too.
+
+A migration's *record* is its stage, saved in nodes.conf and sent to the replicas.
+
+The source is LEAVING once it has paused the slots and may have *granted* them to the target, GIVEN once the
+target has claimed them, and TRIMMING while it deletes its copy. The target is ARRIVING while it receives
+keys, ACCEPTED once it has the grant, and DISCARDING while it deletes its copy after a failure. The copy of a
+node that does not own the slots is *hidden* from clients.
+"""
 
 from __future__ import annotations
 
@@ -71,7 +79,10 @@ class Completion:
             yield from self._snapshots.save(job)
 
     def _work(self, job: Job, record: Handoff) -> Steps:
-        """Do the work of the record's current stage."""
+        """Do the work of the record's current stage.
+
+        An import that is still ARRIVING here has lost its connection, so it can only be discarded.
+        """
         now_ms = self._context.keyspace.now_ms
         match record.stage:
             case Stage.LEAVING | Stage.GIVEN:

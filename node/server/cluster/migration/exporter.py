@@ -1,4 +1,9 @@
-"""The source's side of a transfer, from connecting to the grant."""
+"""The source's side of an atomic slot migration, from connecting to the grant.
+
+The *grant* is the source's permission for the target to claim the slots. A migration's *record* is its stage,
+saved in nodes.conf and sent to the replicas. A *turn* is one iteration of the event loop. `_databases` has
+database 0, and then those that move as a whole with one of the slots.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +63,7 @@ class Exporter(Transfer):
         self._is_shoal = False
         self._writes: deque[bytes] = deque()
         self._has_new_definitions = False
-        """Whether any are among the writes. They are short, but the target may need long for an index."""
+        """Whether the writes define an index or the like. That is short, but may keep the target busy."""
         self._selection = protocol.Selection()
         self._requests: deque[bytes] = deque()
         self._snapshot: SlotSnapshot | None = None
@@ -199,7 +204,11 @@ class Exporter(Transfer):
         return any(data.delays_move() for database in self._databases for data in database.own_data())
 
     def _hand_off(self, link: PeerLink) -> Steps:
-        """Pause the slots, send the last writes, grant ownership and wait until the target claims it."""
+        """Pause the slots, send the last writes, grant ownership and wait until the target claims it.
+
+        The LEAVING record pauses the slots. It must be saved and replicated before the grant, so that this
+        shard does not serve them again after a restart or a failover.
+        """
         job = self.job
         view = self._view
         target = self._peer
@@ -249,8 +258,8 @@ class Exporter(Transfer):
         """Undo unacknowledged list pops in the target's copy of a database. No pop follows this.
 
         How it arises: a client has not yet shown that it has its element, and the database moves.
-        Why it matters: its receipt would come to this shard, and only the other could push the element back.
-        The rule: the move repeats the element, as a failover would. The records stay until the copy here is
+        Why it matters: it would show that to this shard, but only the other could push the element back.
+        The rule: the move repeats the element, as a failover would. The pop log stays until the copy here is
         deleted, so nothing has changed if the migration fails.
         """
         pops = self._context.pops.in_database(database.index)

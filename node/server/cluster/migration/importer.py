@@ -1,4 +1,8 @@
-"""The target's side of a transfer, from ESTABLISH to the grant."""
+"""The target's side of an atomic slot migration, from ESTABLISH to the grant.
+
+The *grant* is the source's permission for the target to claim the slots. Until the claim, their keys are
+*hidden* from clients. A migration's *record* is its stage, saved in nodes.conf and sent to the replicas.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,11 @@ class Importer(Transfer):
         self._journal.write(self._record)
 
     def steps(self) -> Steps:
-        """Run the import: receive the snapshot, catch up with the writes, then request ownership."""
+        """Run the import: receive the snapshot, catch up with the writes, then request ownership.
+
+        Before each request, the data so far must be on the replicas and in the AOF, if there is one. That
+        keeps the source's pause short, and lets the keys survive a failover here.
+        """
         if self._session is None:
             yield from self._ask_source()
         yield from self._expect(protocol.SNAPSHOT_EOF)
@@ -112,7 +120,10 @@ class Importer(Transfer):
             raise MigrationError("Unexpected state machine transition")
 
     def _accept(self, grant: Arguments) -> None:
-        """Record that the source has granted us the slots."""
+        """Record that the source has granted us the slots.
+
+        The record has the greater of both nodes' epochs, which our claim must exceed.
+        """
         ours = self._view.current_epoch
         theirs = parse_integer(grant[1]) if len(grant) > 1 else 0
         if theirs is None or theirs > ours + MAX_EPOCH_LEAD:

@@ -1,4 +1,9 @@
-"""Writes the records of migrations, sends them to the replicas and knows when they are confirmed."""
+"""Writes the records of migrations, sends them to the replicas and knows when they are confirmed.
+
+A *record* (`Handoff`) is an atomic migration's stage in nodes.conf, from which a restarted or promoted
+primary continues. It is *confirmed* once it is on disk and on all working replicas. A *marker* is durable
+mode's sequence number in the replication stream, and a *turn* is one iteration of the event loop.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +59,7 @@ class Journal:
         self._step(DropHandoff(name))
 
     def may_claim(self, handoff: Handoff) -> bool:
+        """Whether this node may take the slots now: as their target, or back from a target that is lost."""
         return self._cluster.machine.may_claim(handoff)
 
     def claim(self, slots: int) -> None:
@@ -176,7 +182,8 @@ class Journal:
     def why_databases_cannot_move(self) -> str:
         """Name a replica that lacks `cluster-whole-databases`, or return an empty string.
 
-        A replica that took over without the directive would neither pause nor hide a whole database.
+        A replica that took over without the directive would neither pause nor hide a database above 0 that
+        moves with its slot.
         """
         for replica in self._stream.attached:
             if replica.node_id and not replica.has_whole_databases:

@@ -1,4 +1,9 @@
-"""Stores what the source of a migration sends, and propagates it as ordinary commands."""
+"""Stores what the source of a migration sends, and propagates it as ordinary commands.
+
+The keys are *hidden* from clients until this node owns their slots. A *whole database* is one above 0 whose
+keys all live on one shard, the owner of its *home slot*. Its *own data* is module metadata outside keys, such
+as index definitions.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +60,7 @@ class SlotLoader:
 
     @property
     def is_from_shoal(self) -> bool:
+        """Whether an RDB header has arrived. Valkey sends only commands."""
         return bool(self._rdb.reader.version)
 
     def begin(self, databases: Iterable[Database]) -> None:

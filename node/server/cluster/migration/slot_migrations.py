@@ -2,6 +2,10 @@
 
 A migration is a generator. The runtime calls `advance` in turns of their own, so each step starts between
 commands and after the effects of the previous step.
+
+A *turn* is one iteration of the event loop. The *grant* is the source's permission for the target to claim
+the slots. After it, a migration cannot simply roll back. A migration's *record* is its stage, saved in
+nodes.conf and sent to the replicas.
 """
 
 from __future__ import annotations
@@ -153,9 +157,11 @@ class SlotMigrations:
         return is_transferring and job.state is not State.GRANTED and job.outcome is None
 
     def refuse(self, name: str, slots: int, source: Node) -> bool:
-        """Answer a source that is in doubt. Returns True if this shard will never take the slots.
+        """Tell a source whose grant got no answer whether this shard will never take the slots.
 
-        A replaced source gets no refusal, because it would take the slots from its successor.
+        True lets the source serve them again. So a running import is failed, and neither this primary's disk
+        nor its replicas may have a record that accepts the grant. A replaced source gets no refusal, because
+        it would take the slots from its successor.
         """
         owners = [node for node in self._view.nodes.values() if node.slot_bits & slots]
         job = self.jobs.get(name)

@@ -63,7 +63,7 @@ class SlotSnapshot:
         return self._iterator.is_in_large_value
 
     def step(self, budget: int = STEP_BYTES) -> bytes:
-        """Return about `budget` bytes, plus the keys that were written early."""
+        """Return about `budget` bytes, plus the keys that were encoded early because they were to change."""
         if self._iterator.step(budget) and self._rdb is not None:
             self._rdb.end()
         commands = self._commands.take()

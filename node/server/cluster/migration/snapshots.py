@@ -4,7 +4,8 @@ How it arises: the source's next snapshot replaces the last file that has the mo
 Why it matters: if the target then crashes, old and saved keys are lost. If the source crashes before that
 snapshot, they return and exist twice.
 The rule: the target saves its copy before it asks for the pause, and the writes that followed after it has
-the slots. The source waits for that, deletes its copy, and keeps its record until it has saved too.
+the slots. The source waits for that, deletes its copy, and keeps the migration in nodes.conf until it has
+saved too.
 """
 
 from __future__ import annotations

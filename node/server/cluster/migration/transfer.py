@@ -1,4 +1,8 @@
-"""What the two ends of a transfer have in common."""
+"""What the source and the target of an atomic slot migration have in common.
+
+The *grant* is the source's permission for the target to claim the slots. `_databases` has database 0, and
+then those that move as a whole with one of the slots.
+"""
 
 from __future__ import annotations
 

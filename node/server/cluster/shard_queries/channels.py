@@ -1,4 +1,8 @@
-"""The connections on which queries reach the primaries. They stay open, and requests are pipelined."""
+"""The connections on which queries reach the primaries. They stay open, and requests are pipelined.
+
+A *query* is a command, such as FT.SEARCH, that this node scatters to all shards. Its *scope* tells a shard
+which slots to answer for, and which keys the client may access.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Runs the queries that this node's clients and timers put to all shards."""
+"""Runs the queries that this node's clients and timers put to all shards.
+
+A query, such as FT.SEARCH, has a `part` that each shard computes and a `merge` of the answers. One that is
+`by_slot` must cover each slot exactly once. Any other runs once on each primary. One that `is_patient` does
+not time out while healthy shards work on it.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +45,7 @@ class _Waiting(NamedTuple):
 class ShardQueries:
     """Coordinates scatter-gather queries.
 
-    This node asks itself over the network too. So every answer passes the same gates.
+    This node asks itself over the network too. So every answer passes the same checks.
     """
 
     def __init__(
@@ -65,6 +70,9 @@ class ShardQueries:
 
         Return the reply if this node alone can answer, or block the client. A timer has no session, and its
         reply is dropped.
+
+        `readable` and `writable` are the client's ACL key patterns. A transaction or script cannot block, so
+        it gets an error, or only this node's part if the query allows that.
         """
         context = self._context
         if query.by_slot and not serves_reads(context):

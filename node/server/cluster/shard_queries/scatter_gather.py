@@ -176,7 +176,11 @@ class ScatterGather:
             self._retry(left, f"{address_of(request.node)} cannot serve slot {next(slots_of(left))}", now_ms)
 
     def failed(self, request: ShardRequest, error: str, now_ms: int) -> None:
-        """Handle a shard's error or a connection failure: retry its slots, or fail the query."""
+        """Handle a shard's error or a connection failure: retry its slots, or fail the query.
+
+        A shard of an earlier release that rejects the command gets its `former` variant. Transient errors are
+        retried only if the query needs every slot.
+        """
         self._asked.remove(request.node)
         former = self.query.former
         if former and self.query.by_slot and error == former[0] and request.command is self.query.command:

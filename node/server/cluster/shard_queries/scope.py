@@ -1,4 +1,8 @@
-"""The shard's side of a query: which keys it answers for, and how it says so."""
+"""The shard's side of a query: which keys it answers for, and how it says so.
+
+A *query* is a command, such as FT.SEARCH, that one node scatters to all shards. An *open* slot is migrating
+key by key. Its source lists the keys that it has answered for, so that the target can leave them out.
+"""
 
 from __future__ import annotations
 

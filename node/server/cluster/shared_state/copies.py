@@ -1,4 +1,4 @@
-"""Gives a new node the users and libraries that have no record.
+"""Gives a new node the users and libraries that are *local*: they have no cluster-wide record.
 
 How it arises: turning shared state on merges nothing, so earlier users and libraries are local.
 Why it matters: the application would fail on a new shard, or after a failover to a new replica.

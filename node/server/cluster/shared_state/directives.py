@@ -1,4 +1,7 @@
-"""Shared directives. The value of a record is what CONFIG GET would print."""
+"""Replicates configuration directives to all nodes.
+
+A directive's *record* is its last-writer-wins value, as CONFIG GET would print it.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class SharedDirectives:
         }
 
     def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
-        """Plan CLUSTER CONFIG-SET.
+        """Add the values of a CLUSTER CONFIG-SET to `edit`, which becomes a cluster-wide change.
 
         The values are set here first, because only that validates them. Raises ChangeError.
 

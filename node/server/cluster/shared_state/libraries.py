@@ -1,9 +1,12 @@
-"""Shared function libraries. The value of a record is the library's code.
+"""Replicates function libraries to all nodes. A library's *record* is its code, and the last writer wins.
 
 How it arises: libraries are also part of the dataset. Snapshots, the AOF and primaries bring their own.
 Why it matters: an old snapshot would revive a deleted library, and a replica would get each change twice.
 The rule: only a primary applies records, with ordinary commands for its replicas and its AOF. It does so
 again whenever its libraries change in any other way. Libraries without a record are left alone.
+
+A command *plans* its change by putting values into an `Edit`. Cluster clients send it to each primary, so one
+that `repeats` another node's command succeeds without the checks.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ nothing: only a restart loses records, and a node that starts asks all others.
 A *round* asks all peers at once. An answer counts for the rounds that began before its request left, and
 only if both nodes agree on who votes. Otherwise a new node that knows one voter would take it for a majority.
 But a new node never hears of the slots of a dead primary. So it may count by a peer's longer list of voters.
+
+A *record* is the replicated, last-writer-wins value of one user, library or directive. A *local* user or
+library has none. The *voters* are the nodes that count for a failover's quorum. While they change, there are
+two *groups* of them, and each needs a majority.
 """
 
 from __future__ import annotations
@@ -357,7 +361,11 @@ class Peers:
     # --- the other side ----------------------------------------------------------------------------
 
     def answer(self, sender: bytes, receiver: bytes, digest: bytes, encoded: Iterable[bytes]) -> Reply:
-        """Reply to SHARED-SYNC. The former peers of a node that was reset still ask. Raises ValueError."""
+        """Adopt the records of a SHARED-SYNC, and reply with all of ours if the digests still differ.
+
+        The reply also has a digest of our voters, our login and any error in saving. Raises ValueError for
+        invalid records, or if the nodes do not know each other: the former peers of a reset node still ask.
+        """
         store = self._store
         view = self._view
         if receiver != view.myself.id.encode() or sender.decode("latin-1") not in view.nodes:

@@ -7,6 +7,10 @@ first wins a ballot (see ballots.py), and with it a majority's records. Then the
 greater counter than any of them has. The reply comes when a majority has saved the result.
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
 A failover or a lost disk can take the shared node away, so each round also waits for all other working nodes.
+
+A *record* is the replicated, last-writer-wins value of one user, library or directive. A *draft* is a change
+made outside a cluster, which no other node sees. A *round* exchanges records with all peers at once. The
+*voters* are the nodes that count for a failover's quorum. `view.size` counts the primaries with slots.
 """
 
 from __future__ import annotations
@@ -166,6 +170,7 @@ class SharedState:
         self.follow_cluster()
 
     def _forget_notes(self) -> None:
+        """Drop the pending edits of the configuration, and the libraries copied from the former cluster."""
         self.configured.forget_edits()
         self.libraries.set_copies({})
 
@@ -186,6 +191,9 @@ class SharedState:
         """React to a reset or promotion, and schedule pending work.
 
         Call this when the topology has changed, and with each tick.
+
+        A promoted replica catches up again, because its records may be older than the libraries that it has
+        replicated. A primary without slots also copies its peers' unshared users and libraries.
         """
         if not self.is_on:
             return
@@ -244,9 +252,11 @@ class SharedState:
             self._wake()
 
     def _on_dedup_records(self, dedups: Sequence[Record]) -> None:
+        """Update the users copied from peers, because a node has announced an edit of its configuration."""
         self._copies.apply()
 
     def _wake(self) -> None:
+        """Request a call of `advance`. The runtime drives it together with the slot migrations."""
         self._context.effects.append(AdvanceMigrations())
 
     # --- progress ----------------------------------------------------------------------------------

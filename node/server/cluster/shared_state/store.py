@@ -4,6 +4,10 @@ How it arises: a node takes changes before it is part of a cluster, and keeps it
 Why it matters: if those were records, a new node could replace the cluster's password with its own.
 The rule: they are *drafts*, which no other node sees. A node that has slots when it first catches up is one
 of the initial primaries, and its drafts become records. Any other node drops them.
+
+A *record* is the replicated, last-writer-wins value of one user, library or directive. Its `cause` is a
+digest of the command that made it. A *note* has the same form, but is private to this node, such as the
+configuration that it last started with.
 """
 
 from __future__ import annotations

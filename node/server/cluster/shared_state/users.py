@@ -1,4 +1,9 @@
-"""Shared users. The value of a record is the user's rules, with digests in place of passwords."""
+"""Replicates ACL users to all nodes.
+
+A shared user has a *record*, a last-writer-wins value with its rules and the digests of its passwords. An
+empty one is a deletion. A user without a record is local to its node. A *configured* value comes from this
+node's configuration or ACL file. A command *plans* its change by putting values into an `Edit`.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,8 @@ def edited_user(record: Record, configured: Value) -> Value:
 class SharedUsers:
     """Turns ACL commands into shared changes, and applies user records.
 
-    `peer_logins` returns the logins that the other nodes have reported. See `Configured.newer_edit`.
+    `peer_logins` returns the logins that the other nodes have reported. `newer_edit` returns a local user's
+    rules from another node's edited configuration, if that edit came after this node's start.
     """
 
     def __init__(
@@ -132,6 +138,7 @@ class SharedUsers:
     # --- commands ----------------------------------------------------------------------------------
 
     def set_user(self, name: bytes, rules: Sequence[bytes], edit: Edit) -> Reply:
+        """Plan ACL SETUSER. If the same command has already run on another node, its result is kept."""
         if not edit.repeats(USER, name):
             self._put({name: self._acl.with_rules(name, rules, self._as_edited(name))}, edit)
         return OK

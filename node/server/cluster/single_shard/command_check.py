@@ -16,7 +16,10 @@ command, wherever a client may have had good reason to take it for a working pri
 Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
 so it then gets MOVED.
 
-The primary endpoint imitates a standalone Redis, so its clients are exempt from rule 1 and from MOVED.
+The *primary endpoint*, a test address that follows the primary, imitates a standalone Redis. So its clients
+are exempt from rule 1 and from MOVED.
+
+A *single shard* is a cluster whose only primary also serves *plain clients*, which have no cluster support.
 """
 
 from __future__ import annotations
@@ -93,7 +96,11 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
 
 
 def _may_read(context: ServerContext, session: Session) -> bool:
-    """Whether this replica may serve a read."""
+    """Whether this replica may serve a read.
+
+    Before its first sync it may not, unless a later check answers MASTERDOWN anyway (rule 3). With
+    linearizable reads, a former primary refuses the clients that may still take it for the primary (rule 4).
+    """
     gates = context.gates
     if gates.first_sync_ms is None:
         return gates.is_stale_replica  # which answers MASTERDOWN

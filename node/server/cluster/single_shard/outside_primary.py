@@ -32,7 +32,7 @@ def check_may_follow(context: ServerContext, *, is_no_one: bool) -> None:
 def refuse_durable_mode(context: ServerContext) -> None:
     """Raise DirectiveError if durable mode is enabled while we replicate a server outside the cluster.
 
-    The stream of another server has no markers, so nothing in it could be confirmed.
+    Another server's stream lacks the sequence numbers by which durable replicas confirm writes.
     """
     assert context.cluster is not None
     is_following = context.cluster.view.myself.is_primary and not context.gates.is_primary

@@ -94,7 +94,7 @@ class SentinelEvents:
             session.send(Push([*head, _words(fact.role, *words)]))
 
     def _listeners(self, channel: bytes) -> list[tuple[Session, tuple[bytes, ...]]]:
-        """Each subscriber with the start of its message. The rest differs between TLS and plain clients."""
+        """Each subscriber with the start of its message. The rest differs with and without TLS."""
         found: list[tuple[Session, tuple[bytes, ...]]]
         found = [(session, (b"message", channel)) for session in self._pubsub.channels.get(channel, ())]
         for pattern, sessions in self._pubsub.patterns.items():

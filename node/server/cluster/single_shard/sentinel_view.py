@@ -24,6 +24,7 @@ UNKNOWN_ADDRESS = ("?", 0, 0)
 
 
 def known_view(context: ServerContext) -> ClusterView | None:
+    """Return this node's view of the cluster. At startup, use nodes.conf if it names another primary."""
     return context.saved_view if context.cluster is None else context.cluster.view
 
 
@@ -52,6 +53,7 @@ class SentinelView:
         return [node for node in others if self.sentinel_address(node)]
 
     def _report_of(self, node: Node) -> Report | None:
+        """Return a node's latest health report, which has its Sentinel port and the state of its link."""
         return None if self._cluster is None else self._cluster.report_of(node)
 
     def sentinel_address(self, node: Node) -> tuple[str, int] | None:

@@ -1,4 +1,12 @@
-"""Decides when a node behaves like a standalone server, and ends what depends on that when it stops."""
+"""Decides when a node behaves like a standalone server, and ends what depends on that when it stops.
+
+With `cluster-single-shard`, it does so while its shard has all slots and none is moving (`serves_any_slot`).
+Commands may then span slots, and use databases above 0 (`has_databases`).
+
+The *gates* are the flags that are checked before a command runs. A *link* is a connection from a node's
+proxy, which serves *plain clients*. A *whole database* is one above 0 whose keys all live on one shard, the
+owner of its *home slot*.
+"""
 
 from __future__ import annotations
 
@@ -106,6 +114,7 @@ class SingleShard:
                 session.close_after_reply()
 
     def _disconnect_from_other_databases(self) -> None:
+        """Close the clients of databases above 0, unless they use a whole database through the proxy."""
         are_whole = self._context.config.cluster_whole_databases
         for session in self._context.sessions.values():
             if session.db.index and not (session.closing or (session.is_plain and are_whole)):
@@ -119,7 +128,7 @@ class SingleShard:
         """
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                # A link's commands get a NACK.
+                # A link's commands are refused instead, and its proxy retries them.
                 if not (session.is_link or self._stays_on_replica(session)):
                     self._blocked.forget(session)
                     session.close_after_reply()
