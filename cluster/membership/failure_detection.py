@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster.bus.messages import Fail, GossipEntry
+from shoal.cluster.bus.messages import Fail, GossipEntry, NodeFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import gossip
 from shoal.cluster.state import changes
@@ -105,6 +105,7 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
     if sender.primary is not None:
         primary_id = sender.primary.id
         sender.has_lost_primary = any(entry.node == primary_id and entry.is_failing for entry in entries)
+    _find_missed_fails(context, sender, entries)
     if not context.view.votes(sender):
         return
     for entry in entries:
@@ -118,6 +119,17 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
                 fail_if_quorum(context, node)
         else:
             node.fail_reports.pop(sender.id, None)
+
+
+def _find_missed_fails(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:
+    """Remember which failed nodes the sender only suspects, for example because it was down at the FAIL.
+
+    It needs a quorum of fresh reports, but routine gossip omits a failed node without slots or a link.
+    """
+    if failed := {node.id for node in context.view.failing if node.fail}:
+        sender.awaited_reports = {
+            entry.node for entry in entries if entry.node in failed and NodeFlag.PFAIL in entry.flags
+        }
 
 
 def reporters_of(node: Node, now_ms: int, node_timeout_ms: int) -> list[str]:

@@ -258,6 +258,7 @@ def _entries(context: Context, receiver: Node | None, wanted: int) -> tuple[Goss
 def _select_nodes(context: Context, receiver: Node | None, wanted: int) -> list[Node]:
     """Select `wanted` random nodes, all PFAIL nodes, our primary if it has failed, and those we introduce.
 
+    Failed nodes that the receiver only suspects are selected too.
     The random nodes are a run that starts anywhere in the table. Each node is as likely to be in it as in a
     sample, and the others need not be looked at.
     """
@@ -275,6 +276,9 @@ def _select_nodes(context: Context, receiver: Node | None, wanted: int) -> list[
     for node in urgent:
         if node is not receiver and _is_gossip_candidate(node):
             selected[node] = None
+    if receiver is not None and receiver.awaited_reports:
+        selected |= dict.fromkeys(node for node in view.failing if node.id in receiver.awaited_reports)
+        receiver.awaited_reports.clear()
     return list(selected)
 
 

@@ -167,6 +167,8 @@ class Node:
     voted_in_epoch: int = 0
     orphaned_since_ms: int = 0
     dropped_claim_ms: int = 0
+    awaited_reports: set[str] = field(default_factory=set)
+    """The IDs of failed nodes that this peer only suspects. Our next gossip to it reports them."""
     fail_reports: dict[str, int] = field(default_factory=dict)
     link: Link | None = None
     inbound_link: int = 0

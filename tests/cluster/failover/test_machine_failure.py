@@ -124,6 +124,17 @@ def test_a_gossip_entry_without_the_flag_withdraws_a_report() -> None:
     assert not stage.view.nodes[A].fail_reports
 
 
+def test_a_peer_that_has_missed_the_fail_of_an_unlinked_replica_gets_a_report() -> None:
+    stage = Stage(B)
+    stage.fails(D, by=A)
+    stage.step(ev.LinkClosed(stage.view.nodes[D].link.id))
+    reports = []
+    for flags in (NodeFlag.PFAIL, NodeFlag.FAIL, NodeFlag.FAIL):
+        stage.receive(C, stage.ping(C, gossip=(stage.entry(D, flags),)))
+        reports += [entry.node for entry in stage.sent(Ping)[0].gossip if entry.is_failing]
+    assert reports == [D]
+
+
 def test_a_fail_message_is_accepted_at_once() -> None:
     stage = Stage(B)
     stage.fails(A, by=D)
