@@ -421,7 +421,7 @@ class ClusterView(Variables):
         if node.is_failing:
             self.failing.append(node)
 
-    def count_voters(self) -> None:
+    def update_size(self) -> None:
         """Recompute `size`."""
         self.size = sum(node.owns_slots for node in self.nodes.values())
 
@@ -510,7 +510,7 @@ class ClusterView(Variables):
         self._detach(node)
         node.is_replica = False
         node.is_primary = True
-        self.count_voters()
+        self.update_size()
 
     def make_replica(self, node: Node, primary: Node) -> None:
         """Make `node` a replica of `primary`. The caller must have unassigned its slots."""
@@ -562,7 +562,7 @@ class ClusterView(Variables):
         for marks, mark in ((self.migrating, self.mark_migrating), (self.importing, self.mark_importing)):
             for slot in [slot for slot, peer in marks.items() if peer is node]:
                 mark(slot, None)
-        self.count_voters()
+        self.update_size()
 
     # Time
 

@@ -12,7 +12,7 @@ import hiredis
 from shoal.cluster.addressing import Addressing
 from shoal.cluster.state.view import Node
 from shoal.node.resp.writer import encode_commands
-from shoal.node.server.cluster.settings import migrates_over_tls
+from shoal.node.server.cluster.settings import uses_tls_to_peers
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ClosePeerLink, OpenPeerLink, SendToPeer
@@ -33,7 +33,7 @@ def client_address_of(peer: Node, config: Config) -> tuple[str, int]:
 
     A node reaches itself by a listener. The address in its view may be old, or work only from outside.
     """
-    uses_tls = migrates_over_tls(config)
+    uses_tls = uses_tls_to_peers(config)
     if not peer.is_myself:
         return peer.ip, Addressing(tls=uses_tls).port(peer)
     source = config.bind_source_addr

@@ -34,8 +34,8 @@ def bus_port_of(config: Config) -> int:
     return config.cluster_port or (config.tls_port if config.tls_cluster else config.port) + BUS_PORT_OFFSET
 
 
-def migrates_over_tls(config: Config) -> bool:
-    """Whether connections for atomic migrations use TLS.
+def uses_tls_to_peers(config: Config) -> bool:
+    """Whether connections to the client ports of other nodes use TLS, as for an atomic migration.
 
     An atomic migration carries the same data and password as replication, so either directive counts.
     """

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.runtime.process.log import Log
-from shoal.node.server.cluster.settings import migrates_over_tls
+from shoal.node.server.cluster.settings import uses_tls_to_peers
 from shoal.node.server.config.config import Config
 from shoal.node.server.config.directive_types import DirectiveError
 
@@ -48,7 +48,7 @@ class Certificates:
     @property
     def for_slot_migration(self) -> TlsContext | None:
         """The context for dialing the other side of an atomic migration, or None for plain TCP."""
-        return self.contexts.outbound if migrates_over_tls(self._config) else None
+        return self.contexts.outbound if uses_tls_to_peers(self._config) else None
 
     def load(self) -> None:
         """Apply the directives, at startup or in CONFIG SET. Raises DirectiveError."""
