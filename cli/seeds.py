@@ -1,4 +1,8 @@
-"""Choose the seed: the node from which a command discovers the cluster."""
+"""Choose the seed: the node from which a command discovers the cluster.
+
+A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
+support.
+"""
 
 from __future__ import annotations
 

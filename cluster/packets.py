@@ -2,6 +2,9 @@
 
 The order matters. The header counts only if the sender is a known node. Gossip about other nodes comes last,
 after the sender's own role and slots are updated.
+
+The flags REPLACE_EARLY (do not wait for the sender's restart) and PROVES_LINKS (it proves `cluster-secret` on
+its client port too) are Shoal's own.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ Timeouts are checked in every tick, cheap rules at most every `CRON_MS`, and the
 
 A node is *quiescent* while all is well and only pings are due. It then ticks less often, and sweeps each
 time.
+The *PONG times* are Shoal's own ping extension: every member's last PONG, which saves pings in a large
+cluster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""`shoal check`: report whether the nodes agree and all slots are covered, closed and served."""
+"""`shoal check`: report whether the nodes agree and all slots are covered, closed and served.
+
+A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
+only background work.
+"""
 
 from __future__ import annotations
 
@@ -106,6 +110,7 @@ def _check_conditions(
 ) -> list[Json]:
     """Print each node's outage, or else its first condition that limits its service or its readiness.
 
+    An outage is a primary that answers, but serves no keys or completes no writes.
     `_absences` reports the unlinked replicas.
     """
     stopped = {outage.primary.id: outage.condition for outage in outages}

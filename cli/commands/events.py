@@ -1,4 +1,7 @@
-"""`shoal events`: the events of all nodes in one list."""
+"""`shoal events`: the events of all nodes in one list.
+
+A *survey* has the latest *reading* (poll) of each node.
+"""
 
 from __future__ import annotations
 

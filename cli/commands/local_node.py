@@ -1,4 +1,7 @@
-"""`shoal stop`, `kill`, `pause`, `resume` and `restart`: act on one node of a local cluster."""
+"""`shoal stop`, `kill`, `pause`, `resume` and `restart`: act on one node of a local cluster.
+
+A database above 0 can live whole on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

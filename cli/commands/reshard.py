@@ -1,4 +1,7 @@
-"""`shoal reshard`: move slots and their keys to one node."""
+"""`shoal reshard`: move slots and their keys to one node.
+
+A database above 0 can live whole on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

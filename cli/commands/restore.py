@@ -2,6 +2,8 @@
 
 A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
 through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
+
+A database above 0 can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""`shoal up`: start a cluster or a standalone server on this machine."""
+"""`shoal up`: start a cluster or a standalone server on this machine.
+
+The *members* are the nodes that have not been removed from the cluster. A cluster is *formed* once its first
+start has succeeded.
+"""
 
 from __future__ import annotations
 
@@ -155,7 +159,7 @@ def _remove_if_empty(directory: Path) -> None:
 async def _ensure_all_running(
     cluster: LocalCluster, directory: Path, credentials: Credentials, printer: Printer
 ) -> int:
-    """Start the dead members of a running cluster, and resume the paused ones."""
+    """For `--ensure`: start the dead members, resume the paused ones, and print how to connect."""
     began = trio.current_time()
     members = read_membership(directory, cluster)
     for port in members.ports:

@@ -2,6 +2,8 @@
 
 A cluster client gets MOVED too, but only after slots have changed their owner, and then it loads the slot map
 again. So MOVED counts only while the slots stay where they are.
+
+A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations

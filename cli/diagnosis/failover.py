@@ -1,4 +1,8 @@
-"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica."""
+"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica.
+
+A *survey* has the latest *reading* (poll) of each node. A *note* is an event in a node's history. A
+*condition* is a problem that a node reports about itself in INFO.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""What a cluster with `cluster-layout` does next, and what it waits for."""
+"""What a cluster with `cluster-layout` does next, and what it waits for.
+
+A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
+itself in INFO. The *layout* is the wanted number of shards and replicas, and a node's *plan* is the next step
+towards it.
+"""
 
 from __future__ import annotations
 

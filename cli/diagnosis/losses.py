@@ -1,4 +1,7 @@
-"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone."""
+"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone.
+
+A *survey* has the latest *reading* (poll) of each node.
+"""
 
 from __future__ import annotations
 

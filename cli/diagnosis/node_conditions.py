@@ -2,6 +2,8 @@
 
 The rules compare all nodes, and also work for other servers. But only a node knows all its states. So each of
 its conditions becomes a finding, unless a rule has said more about it.
+
+A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations

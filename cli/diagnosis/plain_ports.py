@@ -1,4 +1,8 @@
-"""The plain ports of local nodes. A dead node cannot name its own, so this needs the record of `shoal up`."""
+"""The plain ports of local nodes. A dead node cannot name its own, so this needs the record of `shoal up`.
+
+A *survey* has the latest *reading* (poll) of each node. A *client port* is a node's `port` or `tls-port`. A
+*plain port* is its proxy for clients without cluster support.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Who cannot reach whom: clients, the cluster bus and replication."""
+"""Who cannot reach whom: clients, the cluster bus and replication.
+
+A *survey* has the latest *reading* (poll) of each node. A *note* is an event in a node's history. A
+*condition* is a problem that a node reports about itself in INFO.
+"""
 
 from __future__ import annotations
 

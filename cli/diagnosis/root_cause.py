@@ -2,6 +2,10 @@
 
 One lost node shows as a failed node, a broken link, a missing replica and an unmet layout. The advice for
 each of these is right on its own, but may not work during the outage. So a symptom gets no command.
+
+A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
+itself in INFO. A condition that stops "upkeep" affects only background work, and one that stops "rollout"
+only the readiness probe.
 """
 
 from __future__ import annotations

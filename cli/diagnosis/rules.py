@@ -1,4 +1,7 @@
-"""Runs all rules, and keeps the findings that last."""
+"""Runs all rules, and keeps the findings that last.
+
+A *survey* has the latest poll of each node.
+"""
 
 from __future__ import annotations
 

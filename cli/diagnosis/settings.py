@@ -1,4 +1,7 @@
-"""Risks in the settings of the nodes. Only `shoal why` looks for them, because it reads the settings once."""
+"""Risks in the settings of the nodes. Only `shoal why` looks for them, because it reads the settings once.
+
+A *survey* has the latest poll of each node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Problems with the ownership of slots."""
+"""Problems with the ownership of slots.
+
+A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
+itself in INFO.
+"""
 
 from __future__ import annotations
 

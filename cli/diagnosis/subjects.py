@@ -1,4 +1,8 @@
-"""What `shoal why` is asked about, and which findings and events concern it."""
+"""What `shoal why` is asked about, and which findings and events concern it.
+
+A *survey* has the latest *reading* (poll) of each node. A database above 0 can live whole on one shard, the
+owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Keeps an `Overview` and the last hour's totals up to date."""
+"""Keeps an `Overview` and the last hour's totals up to date.
+
+A *survey* has the latest *reading* (poll) of each node.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The slots that are moving, and how far a reshard has come.
 
 A tool moves a few slots at a time, and no node knows how many will follow. So progress is what has arrived.
+
+A *survey* has the latest poll of each node.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The table of nodes, and each node's details."""
+"""The table of nodes, and each node's details.
+
+A *survey* has the latest *reading* (poll) of each node. A database above 0 can live whole on one shard, the
+owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

@@ -98,6 +98,8 @@ class SlowRow:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
+    """What `shoal top` and the dashboard show after one poll of the nodes."""
+
     time: float
     name: str
     description: str

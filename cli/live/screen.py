@@ -43,6 +43,8 @@ def _color(node: NodeRow) -> str:
 
 
 class Screen:
+    """One frame or report. `overview` has the data, and `selection` the user's page, order and cursor."""
+
     def __init__(self, overview: Overview, selection: Selection, width: int) -> None:
         self._overview = overview
         self._selection = selection

@@ -36,6 +36,8 @@ _PAGES = {"enter": "details", "e": "events", "l": "slow", "w": "why", "escape": 
 
 @dataclass(slots=True)
 class Selection:
+    """What the user has chosen with the keyboard, such as the page, a node and the sort order."""
+
     page: str = "overview"
     node_id: str = ""
     scroll: int = 0

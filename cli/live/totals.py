@@ -1,4 +1,7 @@
-"""The figures of all nodes together, in one round."""
+"""The figures of all nodes together, in one round.
+
+A *survey* has the latest *reading* (poll) of each node.
+"""
 
 from __future__ import annotations
 

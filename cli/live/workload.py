@@ -1,4 +1,7 @@
-"""What the nodes spend their time on: commands, errors and the slow log."""
+"""What the nodes spend their time on: commands, errors and the slow log.
+
+A *survey* has the latest *reading* (poll) of each node.
+"""
 
 from __future__ import annotations
 

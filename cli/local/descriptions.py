@@ -47,6 +47,7 @@ def url_of(directory: Path, cluster: LocalCluster) -> str | None:
 
 
 def describe_standalone(cluster: LocalCluster, info: Mapping[str, str]) -> dict[str, Json]:
+    """Describe a standalone server for `--json`. `shoal up` records it as a cluster of one node."""
     (address,) = cluster.addresses
     return {
         "address": str(address),
@@ -57,6 +58,7 @@ def describe_standalone(cluster: LocalCluster, info: Mapping[str, str]) -> dict[
 
 
 def describe_extra_ports(cluster: LocalCluster, port: int) -> dict[str, Json]:
+    """Return a node's ports for metrics and for clients without cluster support, if it has them."""
     ports = {
         "metrics_port": metrics_port(cluster, cluster.directives, port),
         "plain_port": plain_port(cluster, port),

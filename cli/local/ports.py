@@ -1,4 +1,8 @@
-"""The ports of local nodes, and whether they are free."""
+"""The ports of local nodes, and whether they are free.
+
+A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
+support.
+"""
 
 from __future__ import annotations
 

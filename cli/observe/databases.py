@@ -1,6 +1,7 @@
 """Where the whole databases of a cluster live.
 
 A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
+A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations

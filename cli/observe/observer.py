@@ -1,6 +1,8 @@
 """Finds the nodes of a cluster, or the replicas of a standalone server, and keeps reading them.
 
 Unlike `topology.discovery.Cluster`, it does not wait for a node that hangs, and it outlives any failure.
+
+A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations

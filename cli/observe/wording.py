@@ -1,4 +1,7 @@
-"""Numbers, lists and events as people read them."""
+"""Numbers, lists and events as people read them.
+
+A *survey* has the latest poll of each node.
+"""
 
 from __future__ import annotations
 

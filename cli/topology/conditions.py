@@ -1,4 +1,8 @@
-"""The conditions that a node reports in INFO reasons. The tool need not know one to report it. No I/O."""
+"""The conditions that a node reports in INFO reasons. The tool need not know one to report it. No I/O.
+
+A condition that stops "upkeep" affects only background work, and one that stops "rollout" only the readiness
+probe.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Discover a cluster from one seed node, connect to all its nodes and read their views."""
+"""Discover a cluster from one seed node, connect to all its nodes and read their views.
+
+A database above 0 can live whole on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 

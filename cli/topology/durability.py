@@ -1,4 +1,7 @@
-"""Reads from INFO why a shard in durable mode waits, and whether it is set up badly. No I/O."""
+"""Reads from INFO why a shard in durable mode waits, and whether it is set up badly. No I/O.
+
+A *condition* is a problem that a node reports about itself in INFO.
+"""
 
 from __future__ import annotations
 

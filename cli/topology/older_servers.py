@@ -1,6 +1,9 @@
 """Infers conditions and event tags for servers that do not report them: Redis, Valkey, and Shoal before 0.5.
 
 Only this module matches on the wording of a node's conditions and events. Released wording cannot change.
+
+A condition that stops "upkeep" affects only background work, and one that stops "rollout" only the readiness
+probe.
 """
 
 from __future__ import annotations

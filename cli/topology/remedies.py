@@ -1,4 +1,8 @@
-"""Builds the commands and the advice that `shoal why`, `shoal check` and `shoal fix` share. No I/O."""
+"""Builds the commands and the advice that `shoal why`, `shoal check` and `shoal fix` share. No I/O.
+
+A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
+only background work, and one that stops "rollout" only the readiness probe.
+"""
 
 from __future__ import annotations
 

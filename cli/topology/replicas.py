@@ -1,4 +1,7 @@
-"""Ranks the replicas that could replace a primary. No I/O."""
+"""Ranks the replicas that could replace a primary. No I/O.
+
+A *condition* is a problem that a node reports about itself in INFO.
+"""
 
 from __future__ import annotations
 

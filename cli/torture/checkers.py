@@ -1,4 +1,4 @@
-"""Compare a history with the final contents of its lists, in linear time.
+"""Compare the history of all clients' operations with the final contents of the lists, in linear time.
 
 Every value is unique and lists only grow. So the final list is the order in which the surviving writes took
 effect, and every correct read is a prefix of it. The checkers report each deviation. The caller decides which

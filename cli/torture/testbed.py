@@ -1,4 +1,4 @@
-"""A throwaway cluster of child processes, connected through proxies."""
+"""A throwaway cluster of child processes, connected through proxies that inject network faults."""
 
 from __future__ import annotations
 
@@ -212,6 +212,7 @@ def _prepare(node: Node, settings: Settings) -> None:
 
 
 async def _replies(node: Node) -> bool:
+    """Whether the node answers the PING that `connected` sends."""
     try:
         async with connected(node.address, NO_LOGIN):
             return True

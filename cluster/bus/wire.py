@@ -161,6 +161,11 @@ def _encode_publish(publish: Publish) -> bytes:
 
 
 def _encode_ping(message: Ping) -> bytes:
+    """Encode a PING, PONG or MEET: the header, the gossip entries, and then the extensions.
+
+    `pong_times` is Shoal's own extension: the time of every member's last PONG, which saves pings in a large
+    cluster. It differs in each packet, and comes first so that the receiver can cache the other extensions.
+    """
     gossip = message.gossip
     extensions = message.extensions
     count, tail = (0, b"") if extensions == _NO_EXTENSIONS else encode_extensions(extensions)

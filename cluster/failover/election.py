@@ -5,6 +5,9 @@ The voter's side is in voting.py.
 *Siblings* are replicas of the same primary. A *handoff* is the saved state of an atomic slot migration.
 In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term. A
 *follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
+
+The flags RECENT and COUNTS_ABSENCE are Shoal's own. They keep a replica that has long been out of sync from
+taking over.
 """
 
 from __future__ import annotations

@@ -111,7 +111,7 @@ def next_step(context: LayoutContext, spec: Spec, known: Statuses) -> Step | Non
     if not _is_unanimous(context, known):
         return None
     orphans = [node for node in known if node.primary is not None and node.primary not in known]
-    if orphans:
+    if orphans:  # `may_lead` is false with `cluster-replica-no-failover`
         return _plan_promotion(context, [node for node in orphans if known[node].may_lead])
     if any(node.shard_primary.is_replica for node in known):
         return None  # a replica without a real primary may have the keys of the unassigned slots
@@ -142,7 +142,10 @@ def _counts_on_absent_nodes(context: LayoutContext, known: Statuses) -> bool:
 
 
 def _plan_promotion(context: LayoutContext, orphans: Collection[Node]) -> Step | None:
-    """Of the replicas whose primary is absent, promote the one with the greatest replication offset."""
+    """Of the replicas whose primary is absent, promote the one with the greatest replication offset.
+
+    This node counts with the offset that it reports on the bus, so that all nodes compare the same numbers.
+    """
 
     def rank(node: Node) -> tuple[int, str]:
         offset = context.reported_offset if node.is_myself else node.replication_offset

@@ -7,6 +7,8 @@ other node's opinion of any third. PFAIL nodes are always included.
 A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
 replica takes over. It sends only *probes*, which are PINGs under a random ID.
 A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
+The *PONG times* are Shoal's own ping extension: every member's last PONG, which saves pings in a large
+cluster. Its own flags EXPORTING and IMPORTING tell the receiver that slots are moving to or from it.
 """
 
 from __future__ import annotations

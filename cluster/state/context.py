@@ -8,6 +8,8 @@ A primary is *silent* (`awaiting_failover`) after a restart with no or old data:
 replica takes over.
 In *durable mode* (`terms`), replicas confirm each write. A *marker* in the replication stream numbers a
 durable shard's writes, and lists the nodes of its quorums.
+The flags REPLACE_EARLY (do not wait for the sender's restart) and PROVES_LINKS (it proves `cluster-secret` on
+its client port too) are Shoal's own.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ does.
 An *effect* is an action that the machine requests. The *gates* are the flags that are checked before a
 command runs. An *open* slot is marked as migrating or importing. `machine.terms` exists only in durable mode,
 where writes wait for replicas.
+A *turn* is one iteration of the event loop.
 """
 
 from __future__ import annotations

@@ -21,6 +21,8 @@ A *link* is the proxy's connection to a primary, for one *identity*: a database,
 An *operation* is one command's requests. If it has a *fallback*, they are valid only on their link, as EXEC
 after WATCH is, and get that reply instead of another route. `HELD` is the NACK of a command that must wait,
 as in CLIENT PAUSE, and `BACKLOG` is the NACK for flow control. Neither times out.
+The *compiled loop* is the native fast path, which forwards simple commands without Python. A database above 0
+can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

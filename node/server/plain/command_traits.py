@@ -1,6 +1,7 @@
 """How the proxy must treat a command, derived from the command's declaration.
 
 A *dedicated link* is a connection from the proxy to a node that no other client shares.
+The *compiled loop* is the native fast path, which forwards simple commands without Python.
 """
 
 from __future__ import annotations

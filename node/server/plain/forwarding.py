@@ -1,4 +1,7 @@
-"""What all clients of a node's proxy share: routes, links (connections to nodes), scripts and a timer."""
+"""What all clients of a node's proxy share: routes, links (connections to nodes), scripts and a timer.
+
+The *compiled loop* is the native fast path, which forwards simple commands without Python.
+"""
 
 from __future__ import annotations
 

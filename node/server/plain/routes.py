@@ -1,4 +1,8 @@
-"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot."""
+"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot.
+
+The *compiled loop* is the native fast path, which forwards simple commands without Python. A database above 0
+can live whole on one shard, the owner of its *home slot*.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +43,7 @@ class Routes:
     def update(self) -> bool:
         """Copy the slots' owners from the cluster view. Returns whether any route has changed.
 
+        This runs after each change of the topology, and on each tick.
         Nothing is copied while this node catches up with the cluster's ACL users, because the users of its
         clients may have been deleted.
         """

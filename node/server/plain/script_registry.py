@@ -8,6 +8,7 @@ The rule: the proxy remembers the scripts that pass through it, and loads one be
 For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
 
 A *link* is the proxy's connection to a node.
+The *compiled loop* is the native fast path, which forwards simple commands without Python.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot."""
+"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot.
+
+The *compiled loop* is the native fast path, which forwards simple commands without Python.
+"""
 
 from __future__ import annotations
 

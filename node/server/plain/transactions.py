@@ -4,6 +4,7 @@ The proxy queues a transaction and sends it whole, so it can share a link and be
 
 A *dedicated link* is a connection from the proxy to a node that no other client shares.
 A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
+The *compiled loop* is the native fast path, which forwards simple commands without Python.
 """
 
 from __future__ import annotations

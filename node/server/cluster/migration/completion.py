@@ -6,6 +6,8 @@ The source is LEAVING once it has paused the slots and may have *granted* them t
 target has claimed them, and TRIMMING while it deletes its copy. The target is ARRIVING while it receives
 keys, ACCEPTED once it has the grant, and DISCARDING while it deletes its copy after a failure. The copy of a
 node that does not own the slots is *hidden* from clients.
+
+A *turn* is one iteration of the event loop.
 """
 
 from __future__ import annotations

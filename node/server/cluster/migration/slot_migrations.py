@@ -193,6 +193,7 @@ class SlotMigrations:
         return job
 
     def _run(self, job: Job, steps: Steps) -> None:
+        """Schedule a new or resumed migration. Its source also adds an event for `shoal events`."""
         self._context.log(Level.NOTICE, f"{job} is in progress.")
         if job.is_export:
             self._context.record(Kind.MIGRATION, f"started a migration to {job.target}", job.slots)

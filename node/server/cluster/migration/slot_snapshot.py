@@ -5,6 +5,8 @@ so that neither the target nor its replicas have to handle it in one turn. Valke
 A large value of a plug-in's type that has no such commands goes in RDB format too, in pieces.
 A database above 0 moves as a whole. Its module data outside keys (`own_data`), such as index definitions,
 precedes its keys, so that the target's indexes are complete when the keys are.
+
+A *turn* is one iteration of the event loop.
 """
 
 from __future__ import annotations
@@ -137,6 +139,7 @@ class _RdbSink(RdbWriter):
         expiry_ms: int | None,
         access: AccessInfo = NO_ACCESS_INFO,
     ) -> Iterator[int]:
+        """Write a large value as commands if its type has them, or else as RDB. Yields each piece's size."""
         chunks = encode_key_in_chunks(key, value, expiry_ms)
         if chunks is None:
             return super().add_in_pieces(database, key, value, expiry_ms, access)

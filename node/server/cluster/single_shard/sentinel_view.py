@@ -106,6 +106,7 @@ class SentinelView:
         return host or addressing.ip(node) or reached_at, addressing.port(node)
 
     def describe_primary(self, primary: Node) -> Fields:
+        """Return the fields of SENTINEL MASTER. The quorum is a majority of the nodes that may vote."""
         return {
             **self._describe(primary, self.name, "master"),
             **self._reported_role(primary, "master"),
