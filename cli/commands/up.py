@@ -98,7 +98,7 @@ def _assign_addresses(
     credentials: Credentials,
     printer: Printer,
 ) -> LocalCluster:
-    """Return the stopped cluster at an address where its ports are free. Move it there if that is new."""
+    """Move the stopped cluster to the requested host and port. Raises CliError if a port is taken."""
     node_dir = node_directory(directory, recorded.ports[0])
     exposure = Exposure.of(recorded, node_dir, command.directives, command.include_folder, credentials)
     cluster = choose_host(recorded, request.host, exposure)

@@ -1,7 +1,7 @@
 """The configuration file of each node in a local cluster.
 
 A node's address and data directory come from cluster.json and are passed on its command line. All other
-directives come from this file, so CONFIG REWRITE and `shoal set-timeout` survive a restart.
+directives come from this file, so what a node saves with CONFIG REWRITE survives a restart.
 """
 
 from __future__ import annotations
@@ -80,13 +80,16 @@ def advice_for_new(directory: Path) -> str:
 
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:
-    """Write a configuration file. Only its owner can read it, since it may hold a password."""
+    """Write a new node's configuration file. Only its owner can read it, since it may hold a password."""
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         file.writelines(f"{name} {value}\n" for name, value in settings.items())
 
 
 def change_settings(path: Path, settings: Mapping[str, str]) -> None:
-    """Set directives in a configuration file in one step, and keep all else. Raises OSError."""
+    """Set directives in a configuration file atomically, and keep all else. Raises OSError.
+
+    The tool does this when it starts or moves local nodes. A running node does not see the change.
+    """
     kept = re.sub(rf"(?mi)^({'|'.join(settings)})\s.*\n?", "", read_text(path)).rstrip("\n")
     added = "".join(f"{name} {value}\n" for name, value in settings.items())
     temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")

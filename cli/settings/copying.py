@@ -1,6 +1,7 @@
 """Gives a new node the functions, directives and users of a member, before it joins.
 
-Whatever the node refuses is a warning, because the tool's user may lack CONFIG or ACL.
+A directive or user that the node refuses is a warning, because the tool's user may lack CONFIG or ACL.
+A refused function library is an error.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ failover.
 
 A *report* is what a Shoal node tells its peers about its health, its replication link and its priority. In
 *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
+A node that *promises* a term saves it in nodes.conf, and confirms no write of an earlier one.
 `awaits_records` means that this node serves no keys, because it has yet to catch up with the cluster's users,
 functions and directives. `is_unlinked` means that no replica has a replication link to it.
 """
@@ -40,7 +41,7 @@ from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 
 DISK_TESTS = 3
-"""A handover saves a promise, a vote and a role. On a full disk, the reserve may last for only one."""
+"""A handover saves a promise, a vote and a role. On a full disk, nodes.conf.reserve may last for only one."""
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:

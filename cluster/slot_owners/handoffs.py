@@ -11,6 +11,7 @@ permission to claim the slots, given in `handoff.epoch`. The stages are:
   its copy). YIELDING means the first two.
 - On the target: ARRIVING, then ACCEPTED (it has all keys and the grant) or DISCARDING (it deletes its copy).
 
+A handoff is *open* while the source has its record, and *closed* once the source says that it has none.
 The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
@@ -252,7 +253,11 @@ def _exclude_reassigned(context: SlotContext, handoff: Handoff) -> bool:
 
 
 def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
-    """Leave out the slots that the source serves again. Returns whether there were any."""
+    """Leave out the slots that the source serves again. Returns whether there were any.
+
+    For example, this target was down while its successor finished the handoff, and the slots later moved
+    back. Our keys are then stale. We discard them if all slots have returned, and we own or import none.
+    """
     source = outdated_handoffs.source_of(context.view, handoff)
     returned = outdated_handoffs.claimed_by_source(context, handoff)
     if source is None or not returned or not outdated_handoffs.is_closed(context, handoff):

@@ -25,6 +25,7 @@ def check_no_database_stays(
     if view.slot_owner[slot] is not view.myself or request.node == view.myself.id:
         return
     for database in context.keyspace.moving_with(1 << slot)[1:]:
+        # With `at-least-once-pops`, an unacknowledged pop may yet push its elements back.
         if len(database) or database.has_definitions or context.pops.in_database(database.index):
             raise CommandError(
                 f"ERR Slot {slot} is the home slot of database {database.index}, which is not empty."

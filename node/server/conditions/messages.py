@@ -1,5 +1,6 @@
 """The messages and remedies of `table.py` that depend on the node's state.
 
+A *condition* keeps a node from serving. INFO, the log and the readiness probe report the active ones.
 A function for a message returns an empty string while its condition is not active.
 
 A *self-managing* cluster forms itself from seed addresses, and keeps the shards and replicas of

@@ -71,6 +71,7 @@ class ScriptRegistry:
                 link.send_internal(b"SCRIPT", b"LOAD", body)
 
     def flush(self, links: Iterable[Link]) -> None:
+        """Forget all scripts at SCRIPT FLUSH, or the proxy would load them again."""
         self._loaded.clear()
         self.from_eval.clear()
         self.digests.clear()

@@ -7,7 +7,8 @@ target has claimed them, and TRIMMING while it deletes its copy. The target is A
 keys, ACCEPTED once it has the grant, and DISCARDING while it deletes its copy after a failure. The copy of a
 node that does not own the slots is *hidden* from clients.
 
-A *turn* is one iteration of the event loop.
+A *turn* is one iteration of the event loop. The *pop log* of `at-least-once-pops` keeps popped list elements
+until their clients acknowledge them.
 """
 
 from __future__ import annotations

@@ -257,8 +257,11 @@ class Exporter(Transfer):
     def _undo_pops(self, database: Database) -> None:
         """Undo unacknowledged list pops in the target's copy of a database. No pop follows this.
 
-        How it arises: a client has not yet shown that it has its element, and the database moves.
-        Why it matters: it would show that to this shard, but only the other could push the element back.
+        With `at-least-once-pops`, the *pop log* keeps a popped element until the client acknowledges it,
+        usually by sending its next command. If the connection breaks first, the element is pushed back.
+
+        How it arises: a database moves while a pop is unacknowledged.
+        Why it matters: this shard would get the acknowledgment, but only the other could undo the pop.
         The rule: the move repeats the element, as a failover would. The pop log stays until the copy here is
         deleted, so nothing has changed if the migration fails.
         """

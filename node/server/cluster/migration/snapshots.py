@@ -42,7 +42,10 @@ class Snapshots:
             yield delay_ms
 
     def save(self, job: Job) -> Steps:
-        """Wait until a snapshot has all changes so far. Report a failed save in `job`, and keep trying."""
+        """Wait until a snapshot has all changes so far. Report a failed save in `job`, and keep trying.
+
+        This is for the end of a migration, when it is too late to abort.
+        """
         for delay_ms in self._save():
             if not self._context.gates.last_save_ok and not job.disk_obstacle:
                 job.disk_obstacle = CANNOT_SAVE
