@@ -1,7 +1,4 @@
-"""`shoal events`: the events of all nodes in one list.
-
-A *survey* has the latest *reading* (poll) of each node.
-"""
+"""`shoal events`: the events of all nodes in one list."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.observer import Observer
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.timeline import Event
 from shoal.cli.observe.wording import describe_event, listing
 
@@ -57,7 +54,7 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
         await observer.next_round()
 
 
-def _gaps(survey: Survey) -> list[str]:
+def _gaps(survey: ClusterPoll) -> list[str]:
     gaps = [f"{member} does not answer." for member in survey.members.values() if member.reading is None]
     if without := [member for member, reading in survey.live.items() if reading.events is None]:
         gaps.append(f"No past events from {listing(without)}. --follow shows what changes.")

@@ -2,8 +2,6 @@
 
 A cluster client gets MOVED too, but only after slots have changed their owner, and then it loads the slot map
 again. So MOVED counts only while the slots stay where they are.
-
-A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations
@@ -17,8 +15,8 @@ from math import inf
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.slots import open_routes
 from shoal.cli.observe.activity import Counts
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cluster.state.history import CAPACITY, Kind, Note, Tag
 
 SETTLED_SECONDS = 60
@@ -46,7 +44,7 @@ _EXPLANATIONS = {
 }
 
 
-def refused_now(survey: Survey) -> Iterator[Finding]:
+def refused_now(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn of a client that has got MOVED or CROSSSLOT in several of the last rounds."""
     by_node = [[each.counts for each in reversed(reading.activities)] for reading in survey.live.values()]
     rounds = list(zip_longest(*by_node, fillvalue=Counts()))
@@ -62,7 +60,7 @@ def refused_now(survey: Survey) -> Iterator[Finding]:
         yield _finding(survey, code, f"A client keeps getting {code}.", evidence)
 
 
-def may_be_refusing(survey: Survey) -> bool:
+def may_be_refusing(survey: ClusterPoll) -> bool:
     """Whether it takes more rounds to tell if `refused_now` has a finding."""
     for reading in survey.live.values():
         counts = reading.activities[-1].counts if reading.activities else reading.counts
@@ -71,7 +69,7 @@ def may_be_refusing(survey: Survey) -> bool:
     return False
 
 
-def refused_earlier(survey: Survey, known: Sequence[Finding]) -> Iterator[Finding]:
+def refused_earlier(survey: ClusterPoll, known: Sequence[Finding]) -> Iterator[Finding]:
     """Warn of a client that has given up by now, from the nodes' total error counts.
 
     MOVED counts only if no slot has ever moved, which only Shoal's events can show.
@@ -94,7 +92,7 @@ def refused_earlier(survey: Survey, known: Sequence[Finding]) -> Iterator[Findin
         yield _finding(survey, code, f"Clients have been getting {code}.", evidence)
 
 
-def _finding(survey: Survey, code: str, summary: str, evidence: str) -> Finding:
+def _finding(survey: ClusterPoll, code: str, summary: str, evidence: str) -> Finding:
     reason, advice = _EXPLANATIONS[code]
     return Finding(_cause(code), summary, [evidence, reason], advice, list(survey.members), is_warning=True)
 
@@ -103,14 +101,14 @@ def _cause(code: str) -> str:
     return f"client-{code.lower()}"
 
 
-def _is_settled(survey: Survey, seconds: float) -> bool:
+def _is_settled(survey: ClusterPoll, seconds: float) -> bool:
     """Whether every slot has been served by the same node for this long."""
     if survey.migrations or open_routes(survey) or any(owner.reading is None for owner in survey.owners):
         return False
     return all(each.is_ok and each.time - _last_change(each) >= seconds for each in survey.live.values())
 
 
-def _last_change(reading: Reading) -> float:
+def _last_change(reading: NodePoll) -> float:
     """Return when a node last saw slots or keys move."""
     recorded = (event.last for event in reading.events or () if _is_change_of_owner(event.note))
     return max(reading.owners_changed_at, reading.keys_moved_at, *recorded)

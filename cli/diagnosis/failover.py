@@ -1,7 +1,6 @@
 """Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica.
 
-A *survey* has the latest *reading* (poll) of each node. A *note* is an event in a node's history. A
-*condition* is a problem that a node reports about itself in INFO.
+A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
 """
 
 from __future__ import annotations
@@ -11,8 +10,8 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, is_down
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions, subjects_of
@@ -29,7 +28,7 @@ _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
 
 
-def lost_majority(survey: Survey) -> Iterator[Finding]:
+def lost_majority(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that reach no quorum of the voters: a minority partition, or the whole cluster."""
     voters = survey.voters
     noun = "primaries" if voters == survey.owners else "voters"
@@ -62,7 +61,7 @@ def lost_majority(survey: Survey) -> Iterator[Finding]:
     )
 
 
-def unreplicated_primaries(survey: Survey) -> Iterator[Finding]:
+def unreplicated_primaries(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn of the primaries that have no in-sync replica."""
     if not _expects_replicas(survey):
         return
@@ -93,7 +92,7 @@ def unreplicated_primaries(survey: Survey) -> Iterator[Finding]:
     )
 
 
-def _expects_replicas(survey: Survey) -> bool:
+def _expects_replicas(survey: ClusterPoll) -> bool:
     """Whether some node is a replica, or may have been one. Running without any is the operator's choice."""
     if survey.root.fields.get("cluster_layout", "").endswith(" 0"):
         return False
@@ -101,7 +100,7 @@ def _expects_replicas(survey: Survey) -> bool:
     return any(each.line.primary_id or (each.reading is None and not each.slots) for each in members)
 
 
-def _is_in_sync(survey: Survey, replica: Member) -> bool:
+def _is_in_sync(survey: ClusterPoll, replica: Member) -> bool:
     """Whether a replica follows its primary. Its own link can look fine while its primary sees it stall."""
     primary = survey.members.get(replica.shard)
     if primary and primary.reading and replica.id in subjects_of(primary.reading.fields, "stalled-replica"):
@@ -109,7 +108,7 @@ def _is_in_sync(survey: Survey, replica: Member) -> bool:
     return not is_down(survey, replica) if replica.reading is None else not replica.reading.is_link_down
 
 
-def durable_shards(survey: Survey) -> Iterator[Finding]:
+def durable_shards(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the durable shards that have no leader or no write quorum, or whose settings differ."""
     for problem in find_durable_problems(survey.topology, survey.states):
         if problem.cause == "durable-no-spare":  # that may be the operator's choice
@@ -126,7 +125,7 @@ def durable_shards(survey: Survey) -> Iterator[Finding]:
         )
 
 
-def stalled_failovers(survey: Survey) -> Iterator[Finding]:
+def stalled_failovers(survey: ClusterPoll) -> Iterator[Finding]:
     """Explain for each failed primary why none of its replicas has taken over."""
     for primary in survey.owners:
         if not _has_failed(survey, primary):
@@ -150,7 +149,7 @@ def stalled_failovers(survey: Survey) -> Iterator[Finding]:
             yield finding if may_force else replace(finding, last_resort=None)
 
 
-def _has_failed(survey: Survey, primary: Member) -> bool:
+def _has_failed(survey: ClusterPoll, primary: Member) -> bool:
     """Whether a primary is marked FAIL and still silent, or has lost both its address and its replicas."""
     for peer in survey.peers_of(primary).values():
         if peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0:
@@ -159,7 +158,7 @@ def _has_failed(survey: Survey, primary: Member) -> bool:
     return is_displaced and ("fail" in primary.line.flags or not best_replica(survey, primary))
 
 
-def _no_copy(survey: Survey, primary: Member, empty_replicas: list[Member]) -> Finding:
+def _no_copy(survey: ClusterPoll, primary: Member, empty_replicas: list[Member]) -> Finding:
     """Report a failed primary whose data is on no running replica."""
     if empty_replicas:
         cause = "replica-empty"
@@ -179,7 +178,7 @@ def _no_copy(survey: Survey, primary: Member, empty_replicas: list[Member]) -> F
     )
 
 
-def _why_not_promoted(survey: Survey, primary: Member, replica: Member, reading: Reading) -> Finding:
+def _why_not_promoted(survey: ClusterPoll, primary: Member, replica: Member, reading: NodePoll) -> Finding:
     """Explain why a replica that has a copy has not replaced its failed primary."""
     evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
     refusals = []
@@ -210,7 +209,7 @@ def _why_not_promoted(survey: Survey, primary: Member, replica: Member, reading:
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)
 
 
-def _is_too_old(reading: Reading, election_events: list[str]) -> bool:
+def _is_too_old(reading: NodePoll, election_events: list[str]) -> bool:
     """Whether a replica considers its own data too old for an election."""
     if has_structured_conditions(reading.fields):
         return "replica-too-old" in reading.conditions
@@ -220,13 +219,13 @@ def _is_too_old(reading: Reading, election_events: list[str]) -> bool:
     return bool(limit) and not 0 <= reading.number("master_link_down_since_seconds") <= limit
 
 
-def _validity_seconds(reading: Reading) -> float:
+def _validity_seconds(reading: NodePoll) -> float:
     """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.health.data_age`."""
     factor = reading.number("cluster-replica-validity-factor")
     return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
 
 
-def _age_of_data(reading: Reading) -> str:
+def _age_of_data(reading: NodePoll) -> str:
     """Say how long a replica has been disconnected, and what its limit is."""
     seconds = reading.number("master_link_down_since_seconds")
     limit = _validity_seconds(reading)
@@ -236,7 +235,7 @@ def _age_of_data(reading: Reading) -> str:
     return f"It has been disconnected for {duration(seconds)}{allowed}"
 
 
-def not_serving(survey: Survey) -> Iterator[Finding]:
+def not_serving(survey: ClusterPoll) -> Iterator[Finding]:
     """Report CLUSTERDOWN. This is the fallback for an outage that no other rule explains."""
     if waiting := [member for member, reading in survey.live.items() if not reading.is_ok]:
         yield Finding(

@@ -1,7 +1,6 @@
 """Problems with a node's process, disk, memory or clock.
 
-A *survey* has the latest *reading* (poll) of each node. A *note* is an event in a node's history. A
-*condition* is a problem that a node reports about itself in INFO.
+A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from math import inf
 from statistics import median_high
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.wording import duration, size
 from shoal.cli.topology.conditions import CRASH_LOOP, crash_looping
 from shoal.cluster.state.history import Kind, Tag
@@ -26,7 +25,7 @@ _DISK_STATUS = {
 }
 
 
-def disk_errors(survey: Survey) -> Iterator[Finding]:
+def disk_errors(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that cannot write their AOF, a snapshot or nodes.conf."""
     for member, reading in survey.live.items():
         has_failed_snapshot = reading.fields.get("rdb_last_bgsave_status") == "err"
@@ -59,7 +58,7 @@ def disk_errors(survey: Survey) -> Iterator[Finding]:
         yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
 
 
-def crash_loops(survey: Survey) -> Iterator[Finding]:
+def crash_loops(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that keep restarting, whether or not they are up right now."""
     for node_id in sorted(crash_looping(survey.states) & survey.members.keys()):
         member = survey.members[node_id]
@@ -69,7 +68,7 @@ def crash_loops(survey: Survey) -> Iterator[Finding]:
         )
 
 
-def full_memory(survey: Survey) -> Iterator[Finding]:
+def full_memory(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the primaries that have reached maxmemory, and may not evict."""
     for member, reading in survey.live.items():
         used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
@@ -89,7 +88,7 @@ def full_memory(survey: Survey) -> Iterator[Finding]:
             )
 
 
-def wrong_clocks(survey: Survey) -> Iterator[Finding]:
+def wrong_clocks(survey: ClusterPoll) -> Iterator[Finding]:
     """Report clock skew, and clocks that were set back.
 
     The reference is the median of the nodes, because the tool's own clock may be wrong too.

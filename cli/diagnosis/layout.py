@@ -1,8 +1,7 @@
 """What a cluster with `cluster-layout` does next, and what it waits for.
 
-A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
-itself in INFO. The *layout* is the wanted number of shards and replicas, and a node's *plan* is the next step
-towards it.
+A *condition* is a problem that a node reports about itself in INFO. The *layout* is the wanted number of
+shards and replicas, and a node's *plan* is the next step towards it.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import forced_repair
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.remedies import (
     shell_command,
@@ -34,7 +33,7 @@ _STATES = {
 }
 
 
-def unmet_layout(survey: Survey) -> Iterator[Finding]:
+def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn while the cluster differs from its layout.
 
     Each node has its own plan. The most common one is reported, because a node that is cut off has another.
@@ -80,7 +79,7 @@ def unmet_layout(survey: Survey) -> Iterator[Finding]:
     )
 
 
-def _unsupported_nodes(survey: Survey) -> list[Member]:
+def _unsupported_nodes(survey: ClusterPoll) -> list[Member]:
     """Return the nodes that cannot take part in a layout: Redis, Valkey, and Shoal before 0.3."""
     return [
         member
@@ -89,14 +88,14 @@ def _unsupported_nodes(survey: Survey) -> list[Member]:
     ]
 
 
-def _is_migrating(survey: Survey) -> bool:
+def _is_migrating(survey: ClusterPoll) -> bool:
     """Whether slots move, and nothing is known to hold them up."""
     live = {member.id for member in survey.live}
     jobs = survey.migrations
     return bool(jobs) and all({job.source, job.target} <= live and not job.message for job in jobs)
 
 
-def _last_failures(survey: Survey) -> list[str]:
+def _last_failures(survey: ClusterPoll) -> list[str]:
     """Return the errors of the migrations that are being retried. The plan does not show them meanwhile."""
     ended = [job for reading in survey.live.values() for job in reading.migrations if job.state == "failed"]
     return [

@@ -1,14 +1,11 @@
-"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone.
-
-A *survey* has the latest *reading* (poll) of each node.
-"""
+"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.topology.zones import zone_warnings
 from shoal.cluster.state.history import Kind, Tag
 
@@ -29,7 +26,7 @@ _EVENTS = (
 )
 
 
-def lost_keys(survey: Survey) -> Iterator[Finding]:
+def lost_keys(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn of recent events that may have lost keys, and of backups that a replica made before a sync."""
     for member, reading in survey.live.items():
         for cause, kind, tag, advice in _EVENTS:
@@ -47,7 +44,7 @@ def lost_keys(survey: Survey) -> Iterator[Finding]:
             )
 
 
-def crowded_zones(survey: Survey) -> Iterator[Finding]:
+def crowded_zones(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn if the loss of one availability zone would stop a shard or the cluster.
 
     This needs every node's zone, so all must answer. Using a single zone is the operator's choice.

@@ -2,8 +2,6 @@
 
 The rules compare all nodes, and also work for other servers. But only a node knows all its states. So each of
 its conditions becomes a finding, unless a rule has said more about it.
-
-A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import best_replica, forced_repair, is_down
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.topology.conditions import Condition
 from shoal.cli.topology.remedies import node_command, shell_command
 from shoal.cluster.state.history import Kind
@@ -46,7 +44,7 @@ _CAUSED_BY_PEERS = frozenset({"catching-up", "data-in-doubt", "too-few-replicas"
 """These follow the rules' findings, which tell what is wrong with the other nodes."""
 
 
-def with_node_conditions(survey: Survey, findings: list[Finding]) -> list[Finding]:
+def with_node_conditions(survey: ClusterPoll, findings: list[Finding]) -> list[Finding]:
     """Merge the nodes' conditions into the rules' findings, with causes before their consequences."""
     causes: list[Finding] = []
     consequences: list[Finding] = []
@@ -70,7 +68,9 @@ def _findings_about(member: Member, findings: Sequence[Finding], causes: set[str
     return [each for each in findings if each.cause in causes and (member.id in each.nodes or not each.nodes)]
 
 
-def _is_covered(survey: Survey, member: Member, condition: Condition, findings: Sequence[Finding]) -> bool:
+def _is_covered(
+    survey: ClusterPoll, member: Member, condition: Condition, findings: Sequence[Finding]
+) -> bool:
     """Whether a rule has reported the same problem. A broken link may be reported at either end."""
     if condition.code == "not-in-sync":
         ends = member, survey.members.get(member.shard, member)
@@ -78,7 +78,7 @@ def _is_covered(survey: Survey, member: Member, condition: Condition, findings: 
     return bool(_findings_about(member, findings, _COVERED_BY.get(condition.code, set())))
 
 
-def _as_finding(survey: Survey, member: Member, condition: Condition) -> Finding:
+def _as_finding(survey: ClusterPoll, member: Member, condition: Condition) -> Finding:
     reading = survey.live[member]
     why_no_failover = reading.recent(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
     finding = Finding(
@@ -95,7 +95,7 @@ def _as_finding(survey: Survey, member: Member, condition: Condition) -> Finding
     return _advise_on_empty_primary(survey, member, finding) if condition.code == "empty-primary" else finding
 
 
-def _advise_on_empty_primary(survey: Survey, primary: Member, finding: Finding) -> Finding:
+def _advise_on_empty_primary(survey: ClusterPoll, primary: Member, finding: Finding) -> Finding:
     """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
     missing = [replica.id for replica in survey.replicas_of(primary) if is_down(survey, replica)]
     successor = best_replica(survey, primary)

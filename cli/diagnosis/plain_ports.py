@@ -1,7 +1,7 @@
 """The plain ports of local nodes. A dead node cannot name its own, so this needs the record of `shoal up`.
 
-A *survey* has the latest *reading* (poll) of each node. A *client port* is a node's `port` or `tls-port`. A
-*plain port* is its proxy for clients without cluster support.
+A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
+support.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ from collections.abc import Iterator, Mapping
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import restart_advice
 from shoal.cli.network.addresses import Address
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 
-def closed_plain_ports(survey: Survey, closed: Mapping[int, Address], asked: int | None) -> Iterator[Finding]:
+def closed_plain_ports(
+    survey: ClusterPoll, closed: Mapping[int, Address], asked: int | None
+) -> Iterator[Finding]:
     """Report the plain ports, or proxy ports, of local nodes that are down.
 
     `closed` maps a node's client port to its plain port. The one that the user has `asked` about is a problem

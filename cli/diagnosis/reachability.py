@@ -1,7 +1,6 @@
 """Who cannot reach whom: clients, the cluster bus and replication.
 
-A *survey* has the latest *reading* (poll) of each node. A *note* is an event in a node's history. A
-*condition* is a problem that a node reports about itself in INFO.
+A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
 """
 
 from __future__ import annotations
@@ -11,8 +10,8 @@ from collections.abc import Iterator
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
-from shoal.cli.observe.reading import SILENT_SECONDS, Reading
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.reading import SILENT_SECONDS, NodePoll
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
@@ -28,14 +27,14 @@ from shoal.cli.topology.replicas import newest_first
 from shoal.cluster.state.history import Kind, Tag
 
 
-def is_down(survey: Survey, member: Member) -> bool:
+def is_down(survey: ClusterPoll, member: Member) -> bool:
     """Whether neither we nor any peer has a sign of life."""
     if member.reading is not None or _refuses(member) or member.is_linked:
         return False
     return not any(_hears(peer, member) for peer in survey.peers_of(member).values())
 
 
-def has_exited(survey: Survey, member: Member) -> bool:
+def has_exited(survey: ClusterPoll, member: Member) -> bool:
     """Whether a node's process is not running, as opposed to hung or partitioned."""
     return ("Connection refused" in str(member.failure) or bool(member.stranger)) and is_down(survey, member)
 
@@ -53,14 +52,14 @@ def has_copy(replica: Member) -> bool:
     return "replica-empty" not in map(older_servers.infer_replica_condition, events)
 
 
-def best_replica(survey: Survey, primary: Member) -> Member | None:
+def best_replica(survey: ClusterPoll, primary: Member) -> Member | None:
     """Return the answering replica that has the most recent copy of a primary's data."""
     readings = {each: each.reading for each in survey.replicas_of(primary) if each.reading and has_copy(each)}
     replicas = newest_first([reading.node for reading in readings.values()], survey.states)
     return survey.members[replicas[0].id] if replicas else None
 
 
-def forced_repair(survey: Survey, *, also_lost: int = 0) -> LastResort:
+def forced_repair(survey: ClusterPoll, *, also_lost: int = 0) -> LastResort:
     """Return the forced repair, with all that it would lose. It acts on every shard whose primary is down."""
     lost_slots = survey.uncovered | also_lost
     for owner in survey.owners:
@@ -77,7 +76,7 @@ def _refuses(member: Member) -> bool:
     return member.failure is not None and not isinstance(member.failure, ConnectionLostError)
 
 
-def _hears(peer: Reading, member: Member) -> bool:
+def _hears(peer: NodePoll, member: Member) -> bool:
     """Whether a peer receives packets from a node.
 
     That is so if its pings are answered, or if it does not suspect the node although a ping has timed out.
@@ -89,7 +88,7 @@ def _hears(peer: Reading, member: Member) -> bool:
     return silence > peer.node_timeout + SILENT_SECONDS or (silence <= 0 and peer.lines[member.id].connected)
 
 
-def has_wrong_address(survey: Survey, member: Member) -> bool:
+def has_wrong_address(survey: ClusterPoll, member: Member) -> bool:
     """Whether the node runs, but cannot be reached from here at the address that it announces."""
     is_absent = str(member.failure).startswith(("cannot connect", "cannot find"))
     return (is_absent or bool(member.stranger)) and not is_down(survey, member)
@@ -104,7 +103,7 @@ def _symptom(member: Member) -> str:
     return f"From here: {str(member.failure).removesuffix('; is the server running?')}"
 
 
-def wrong_addresses(survey: Survey) -> Iterator[Finding]:
+def wrong_addresses(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the running nodes that clients cannot reach at their announced address."""
     prefix = "cluster" if survey.is_cluster else "replica"
     for member in survey.members.values():
@@ -124,7 +123,7 @@ def wrong_addresses(survey: Survey) -> Iterator[Finding]:
             )
 
 
-def unreadable_nodes(survey: Survey) -> Iterator[Finding]:
+def unreadable_nodes(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that are down, and those that run but do not answer the tool."""
     for member in survey.members.values():
         is_unread = member.failure is None and not member.stranger and member.line.is_addressable
@@ -148,7 +147,7 @@ def restart_advice(local: Address) -> str:
     return f"Read its log with shoal logs {local.port}, and start it again with shoal restart {local.port}."
 
 
-def _node_down(survey: Survey, member: Member) -> Finding:
+def _node_down(survey: ClusterPoll, member: Member) -> Finding:
     peers = survey.peers_of(member)
     flagged = [peer for peer, reading in peers.items() if reading.has_flagged(member.id)]
     silence = max((reading.silence(member.id) for reading in peers.values()), default=0)
@@ -181,7 +180,7 @@ def _node_down(survey: Survey, member: Member) -> Finding:
     )
 
 
-def _go_on_without(survey: Survey, member: Member) -> LastResort | None:
+def _go_on_without(survey: ClusterPoll, member: Member) -> LastResort | None:
     """Return the command that replaces or removes a dead node, unless that is up to the cluster."""
     if not survey.is_cluster:
         successor = best_replica(survey, member)
@@ -201,7 +200,7 @@ def _go_on_without(survey: Survey, member: Member) -> LastResort | None:
     )
 
 
-def broken_bus_links(survey: Survey) -> Iterator[Finding]:
+def broken_bus_links(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the running nodes that do not answer their peers' pings.
 
     The node that most peers miss comes first. Its finding also covers the links in the other direction.
@@ -218,7 +217,7 @@ def broken_bus_links(survey: Survey) -> Iterator[Finding]:
             yield _broken_bus(survey, member, peers)
 
 
-def _broken_bus(survey: Survey, member: Member, peers: list[Member]) -> Finding:
+def _broken_bus(survey: ClusterPoll, member: Member, peers: list[Member]) -> Finding:
     """Tell a wrong secret or a TLS error from a blocked port, by the errors that both sides recorded."""
     errors = [note for peer in peers for note in survey.live[peer].recent_notes(Kind.BUS, member.id)]
     errors += survey.live[member].recent_notes(Kind.BUS, peers[0].id)
@@ -244,17 +243,17 @@ def _broken_bus(survey: Survey, member: Member, peers: list[Member]) -> Finding:
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=bool(member.slots))
 
 
-def refused_replicas(survey: Survey) -> Iterator[Finding]:
+def refused_replicas(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the replicas that cannot log in to their primary."""
     return (each for each in _broken_primary_links(survey) if each.cause == "wrong-password")
 
 
-def unlinked_replicas(survey: Survey) -> Iterator[Finding]:
+def unlinked_replicas(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the replicas that have no link to their running primary for any other reason."""
     return (each for each in _broken_primary_links(survey) if each.cause != "wrong-password")
 
 
-def _broken_primary_links(survey: Survey) -> Iterator[Finding]:
+def _broken_primary_links(survey: ClusterPoll) -> Iterator[Finding]:
     for replica, reading in survey.live.items():
         primary = survey.members.get(replica.line.primary_id or "")
         if primary is None or is_down(survey, primary):

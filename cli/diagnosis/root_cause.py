@@ -3,9 +3,8 @@
 One lost node shows as a failed node, a broken link, a missing replica and an unmet layout. The advice for
 each of these is right on its own, but may not work during the outage. So a symptom gets no command.
 
-A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
-itself in INFO. A condition that stops "upkeep" affects only background work, and one that stops "rollout"
-only the readiness probe.
+A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
+only background work, and one that stops "rollout" only the readiness probe.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import has_exited
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.topology.remedies import shell_command
 
 _DEGRADED = frozenset(
@@ -36,7 +35,7 @@ _SYMPTOMS = {
 """For each cause of an outage, the causes that it explains in the same shards."""
 
 
-def rank(survey: Survey, findings: Sequence[Finding]) -> list[Finding]:
+def rank(survey: ClusterPoll, findings: Sequence[Finding]) -> list[Finding]:
     """Sort the findings: those about an outage, then other problems, then warnings.
 
     Within each group they keep the order of the rules, in which causes come before their consequences.
@@ -78,18 +77,18 @@ def _is_serving(owner: Member) -> bool:
     )
 
 
-def _shards(survey: Survey, finding: Finding) -> set[str]:
+def _shards(survey: ClusterPoll, finding: Finding) -> set[str]:
     return {survey.members[node].shard for node in finding.nodes if node in survey.members}
 
 
-def _explains(survey: Survey, root: Finding, finding: Finding) -> bool:
+def _explains(survey: ClusterPoll, root: Finding, finding: Finding) -> bool:
     if finding.cause == "rollout":  # a spare is not ready while any shard is degraded
         return True
     is_related = root.cause == "majority-lost" or _shards(survey, root) & _shards(survey, finding)
     return bool(is_related) and finding.cause in _SYMPTOMS[root.cause]
 
 
-def _prefer_restart(survey: Survey, finding: Finding) -> Finding:
+def _prefer_restart(survey: ClusterPoll, finding: Finding) -> Finding:
     """Advise restarting a dead node of `shoal up`, which loses nothing, instead of abandoning it."""
     if finding.cause in {*_SYMPTOMS, "node-down"} - {"crash-loop"}:
         for node in finding.nodes:

@@ -1,7 +1,4 @@
-"""Runs all rules, and keeps the findings that last.
-
-A *survey* has the latest poll of each node.
-"""
+"""Runs all rules, and keeps the findings that last."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ from dataclasses import replace
 from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, root_cause, slots
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.node_conditions import with_node_conditions
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 
 # Causes come before their consequences.
 _RULES = (
@@ -43,7 +40,7 @@ _ROUNDS_KEPT = 30
 _RESTART_ARTIFACTS = ("wrong-address", "bus-blocked")
 
 
-def diagnose(survey: Survey) -> list[Finding]:
+def diagnose(survey: ClusterPoll) -> list[Finding]:
     """Return all findings of one survey, including those that may be transient."""
     findings = with_node_conditions(survey, [finding for rule in _RULES for finding in rule(survey)])
     if not any(finding.can_stop_cluster for finding in findings):
@@ -64,7 +61,7 @@ class Diagnosis:
         """Whether all findings of the last survey have lasted."""
         self._rounds: deque[list[Finding]] = deque(maxlen=_ROUNDS_KEPT)
 
-    def update(self, survey: Survey) -> None:
+    def update(self, survey: ClusterPoll) -> None:
         """Diagnose the survey of a new round, and keep the findings that an independent one has shown too."""
         findings = diagnose(survey)
         rounds_back = min(survey.age + 1, _ROUNDS_KEPT)
@@ -87,7 +84,7 @@ def _is_confirmed(new: Finding, old: Finding) -> bool:
     return (new.cause == old.cause or may_change) and not {*new.nodes}.isdisjoint(old.nodes)
 
 
-def with_sentences(finding: Finding, survey: Survey) -> Finding:
+def with_sentences(finding: Finding, survey: ClusterPoll) -> Finding:
     """Format the evidence for display: addresses instead of IDs, full stops, and no duplicates."""
     sentences = (f"{survey.with_names(text).rstrip('.')}." for text in finding.evidence if text)
     return replace(finding, evidence=list(dict.fromkeys(sentences)))

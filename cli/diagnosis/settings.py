@@ -1,7 +1,4 @@
-"""Risks in the settings of the nodes. Only `shoal why` looks for them, because it reads the settings once.
-
-A *survey* has the latest poll of each node.
-"""
+"""Risks in the settings of the nodes. Only `shoal why` looks for them, because it reads the settings once."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import is_loopback
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.wording import listing
 from shoal.cli.settings.differences import Comparison, compare
 from shoal.cli.settings.eviction import ADVICE, eviction_risks
@@ -23,7 +20,7 @@ from shoal.cli.topology.views import LiveNode
 _ALL_ADDRESSES = {b"*", b"0.0.0.0", b"::*", b"::"}
 
 
-async def examine_settings(survey: Survey, credentials: Credentials) -> list[Finding]:
+async def examine_settings(survey: ClusterPoll, credentials: Credentials) -> list[Finding]:
     """Read the settings of all nodes, and return warnings about differences and risky values."""
     links: dict[str, Client] = {}
     async with AsyncExitStack() as stack:

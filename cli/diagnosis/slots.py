@@ -1,7 +1,6 @@
 """Problems with the ownership of slots.
 
-A *survey* has the latest *reading* (poll) of each node. A *condition* is a problem that a node reports about
-itself in INFO.
+A *condition* is a problem that a node reports about itself in INFO.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import forced_repair, is_down
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.remedies import (
@@ -25,13 +24,13 @@ from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 _RESHARD_PAUSE_SECONDS = 10
 
 
-def is_resharding(survey: Survey, node_id: str) -> bool:
+def is_resharding(survey: ClusterPoll, node_id: str) -> bool:
     """Whether a tool is moving slots key by key from or to this node."""
     reading = survey.members[node_id].reading if node_id in survey.members else None
     return reading is not None and reading.time - reading.keys_moved_at < _RESHARD_PAUSE_SECONDS
 
 
-def equal_epochs(survey: Survey) -> Iterator[Finding]:
+def equal_epochs(survey: ClusterPoll) -> Iterator[Finding]:
     """Report a config epoch collision that the primaries have not resolved."""
     by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
     for member in survey.live:
@@ -51,7 +50,7 @@ def equal_epochs(survey: Survey) -> Iterator[Finding]:
             )
 
 
-def uncovered_slots(survey: Survey) -> Iterator[Finding]:
+def uncovered_slots(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the slots that have no owner. The remedy depends on where their keys may be."""
     if not survey.uncovered:
         return
@@ -78,7 +77,7 @@ def uncovered_slots(survey: Survey) -> Iterator[Finding]:
         yield finding
 
 
-def _orphaned_replicas(survey: Survey) -> list[Member]:
+def _orphaned_replicas(survey: ClusterPoll) -> list[Member]:
     """Return the replicas with keys whose primary has no slots. `shoal fix` looks only at primaries."""
     owners = {owner.id for owner in survey.owners}
     return [
@@ -91,11 +90,11 @@ def _orphaned_replicas(survey: Survey) -> list[Member]:
     ]
 
 
-def _fix_command(survey: Survey) -> str:
+def _fix_command(survey: ClusterPoll) -> str:
     return shell_command("fix", survey.topology.seed, "--yes")
 
 
-def stray_keys(survey: Survey) -> Iterator[Finding]:
+def stray_keys(survey: ClusterPoll) -> Iterator[Finding]:
     """Warn of the keys that a primary has kept in slots of other shards, for example from an old snapshot."""
     for member, reading in survey.live.items():
         condition = reading.conditions.get("stray-keys")
@@ -132,7 +131,7 @@ def _enclosing_ranges(slots: int, *, within: int) -> list[int]:
     return bounds
 
 
-def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
+def open_routes(survey: ClusterPoll) -> dict[tuple[str, str], int]:
     """The open slots, by the ids of their source and their target."""
     routes: defaultdict[tuple[str, str], int] = defaultdict(int)
     for opened in find_open_slots(survey.topology):
@@ -140,7 +139,7 @@ def open_routes(survey: Survey) -> dict[tuple[str, str], int]:
     return routes
 
 
-def open_slots(survey: Survey) -> Iterator[Finding]:
+def open_slots(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the slots that are still marked as migrating or importing, although no keys move."""
     for (source, target), slots in open_routes(survey).items():
         if is_resharding(survey, source) or is_resharding(survey, target):
@@ -157,7 +156,7 @@ def open_slots(survey: Survey) -> Iterator[Finding]:
         )
 
 
-def stalled_migrations(survey: Survey) -> Iterator[Finding]:
+def stalled_migrations(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the atomic migrations whose target is down."""
     for job in survey.migrations:
         target = survey.members.get(job.target)
@@ -172,7 +171,7 @@ def stalled_migrations(survey: Survey) -> Iterator[Finding]:
             )
 
 
-def stale_views(survey: Survey) -> Iterator[Finding]:
+def stale_views(survey: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes whose slot map has a wrong owner.
 
     Owners in a running reshard are skipped, because gossip takes a moment to reach all nodes.

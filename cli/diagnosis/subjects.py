@@ -1,7 +1,6 @@
 """What `shoal why` is asked about, and which findings and events concern it.
 
-A *survey* has the latest *reading* (poll) of each node. A database above 0 can live whole on one shard, the
-owner of its *home slot*.
+A database above 0 can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.observe.databases import DatabaseRow, database_rows
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.databases import home_slot_ranges, name_databases
 from shoal.cli.topology.single_shard import failover_warnings, growth_facts
@@ -39,7 +38,7 @@ class Subject:
     """The IDs of the nodes of its shard, or of all nodes."""
     slots: int
 
-    def is_affected(self, finding: Finding, survey: Survey) -> bool:
+    def is_affected(self, finding: Finding, survey: ClusterPoll) -> bool:
         """Whether a finding concerns this subject. While the cluster is down, its possible causes all do."""
         if finding.can_stop_cluster and not all(reading.is_ok for reading in survey.live.values()):
             return True
@@ -59,7 +58,7 @@ class Subject:
 
 
 def find_subject(
-    survey: Survey, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
+    survey: ClusterPoll, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
 ) -> Subject:
     """Resolve the argument of `shoal why`.
 
@@ -100,13 +99,13 @@ def find_subject(
     return _key_subject(survey, text, database)
 
 
-def names_unlisted_node(survey: Survey, text: str, kind: str | None) -> bool:
+def names_unlisted_node(survey: ClusterPoll, text: str, kind: str | None) -> bool:
     """Whether `text` must mean a node, but is none of the names that the survey has for one."""
     means_node = kind == "node" or (kind is None and obvious_address(text) is not None)
     return means_node and not any(_is_named(member, text) for member in survey.members.values())
 
 
-def _key_subject(survey: Survey, text: str, database: int) -> Subject:
+def _key_subject(survey: ClusterPoll, text: str, database: int) -> Subject:
     if database in survey.topology.whole_databases:
         subject = _database_subject(survey, str(database))
         return replace(
@@ -117,14 +116,14 @@ def _key_subject(survey: Survey, text: str, database: int) -> Subject:
     return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])
 
 
-def _cluster_subject(survey: Survey) -> Subject:
+def _cluster_subject(survey: ClusterPoll) -> Subject:
     answers = f"{len(survey.live)} of {len(survey.members)} nodes answer."
     answers = "The node answers." if len(survey.members) == len(survey.live) == 1 else answers
     facts = [*_single_shard_facts(survey), *_database_facts(survey)] if survey.is_cluster else [_STANDALONE]
     return Subject("cluster", [answers, *facts], frozenset(survey.members), ALL_SLOTS)
 
 
-def _database_facts(survey: Survey, among: int = ALL_SLOTS) -> list[str]:
+def _database_facts(survey: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
     """A line for each database that may have keys, and one for the empty ones of each primary."""
     rows = [row for row in database_rows(survey) if among >> row.slot & 1]
     empty: dict[str | None, list[int]] = {}
@@ -142,7 +141,7 @@ def _place_of(row: DatabaseRow) -> str:
     return f"Database {row.number} lives on {row.node}, with slot {row.slot}.{keys}"
 
 
-def _database_subject(survey: Survey, text: str) -> Subject:
+def _database_subject(survey: ClusterPoll, text: str) -> Subject:
     """Describe a database, given as "3" or "db3". One above 0 lives on the owner of its home slot."""
     if not (found := _DATABASE.fullmatch(text) or _DATABASE.fullmatch(f"db{text}")):
         raise CliError(f"{text!r} is not a database; give its number")
@@ -156,7 +155,7 @@ def _database_subject(survey: Survey, text: str) -> Subject:
     return Subject("database", facts, _shard(survey, owner) if owner else frozenset(), 1 << slot)
 
 
-def _single_shard_facts(survey: Survey) -> list[str]:
+def _single_shard_facts(survey: ClusterPoll) -> list[str]:
     view = survey.topology
     if view.single_shard is None:
         return []
@@ -181,11 +180,11 @@ def _is_address(address: Address, text: str) -> bool:
     return text in (str(address), str(address.port)) or obvious_address(text) == address
 
 
-def _shard(survey: Survey, member: Member) -> frozenset[str]:
+def _shard(survey: ClusterPoll, member: Member) -> frozenset[str]:
     return frozenset(other.id for other in survey.members.values() if other.shard == member.shard)
 
 
-def _role(survey: Survey, member: Member) -> str:
+def _role(survey: ClusterPoll, member: Member) -> str:
     """Describe a node's role, slots and replicas."""
     if member.line.primary_id:
         return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
@@ -199,7 +198,7 @@ def _role(survey: Survey, member: Member) -> str:
     return f"{member} is {role}. {backup}"
 
 
-def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Subject:
+def _slot_subject(survey: ClusterPoll, kind: str, slot: int, facts: list[str]) -> Subject:
     owner = survey.owner_of(slot)
     if owner is None:
         return Subject(kind, [*facts, f"Slot {slot} has no owner."], frozenset(), 1 << slot)
@@ -217,6 +216,6 @@ def _slot_subject(survey: Survey, kind: str, slot: int, facts: list[str]) -> Sub
     return Subject(kind, [*facts, *_migrations_of(survey, slot)], _shard(survey, owner), 1 << slot)
 
 
-def _migrations_of(survey: Survey, slot: int) -> list[str]:
+def _migrations_of(survey: ClusterPoll, slot: int) -> list[str]:
     jobs = (job for job in survey.migrations if job.slots >> slot & 1)
     return [survey.with_names(f"The slot is moving to {job.target} ({job.state}).") for job in jobs]

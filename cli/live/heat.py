@@ -1,7 +1,6 @@
 """The heat map, the hot slots and the hot keys.
 
-A *survey* has the latest *reading* (poll) of each node. A database above 0 can live whole on one shard, the
-owner of its *home slot*.
+A database above 0 can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from shoal.cli.console.output import escape
 from shoal.cli.live.overview import SLOTS_PER_CELL, Hot
 from shoal.cli.live.workload import missing_data
 from shoal.cli.observe.fields import as_text
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 HOT_SHOWN = 6
 
 
-def _primaries(survey: Survey) -> dict[Member, Reading]:
+def _primaries(survey: ClusterPoll) -> dict[Member, NodePoll]:
     return {each: each.reading for each in survey.primaries if each.reading and not each.is_late}
 
 
-def slot_rates(survey: Survey) -> dict[int, float]:
+def slot_rates(survey: ClusterPoll) -> dict[int, float]:
     return {
         slot: rate for each in _primaries(survey).values() for slot, rate in (each.slot_rates or {}).items()
     }
@@ -36,7 +35,7 @@ def cells(rates: dict[int, float]) -> list[int]:
     return list(map(round, sums))
 
 
-def hot_slots(survey: Survey, rates: dict[int, float]) -> list[Hot]:
+def hot_slots(survey: ClusterPoll, rates: dict[int, float]) -> list[Hot]:
     total = sum(rates.values())
     return [
         Hot(str(slot), slot, str(survey.owner_of(slot) or ""), rates[slot], f"{rates[slot] / total:.1%}")
@@ -44,7 +43,7 @@ def hot_slots(survey: Survey, rates: dict[int, float]) -> list[Hot]:
     ]
 
 
-def hot_keys(survey: Survey) -> list[Hot]:
+def hot_keys(survey: ClusterPoll) -> list[Hot]:
     keys = [
         Hot(
             escape(as_text(key.name)),
@@ -61,7 +60,7 @@ def hot_keys(survey: Survey) -> list[Hot]:
     return nlargest(HOT_SHOWN, keys, key=lambda key: key.value)
 
 
-def slots_note(survey: Survey) -> str:
+def slots_note(survey: ClusterPoll) -> str:
     lacking = [
         member
         for member, reading in _primaries(survey).items()
@@ -71,6 +70,6 @@ def slots_note(survey: Survey) -> str:
     return missing_data(lacking, "CLUSTER SLOT-STATS", remedy)
 
 
-def keys_note(survey: Survey) -> str:
+def keys_note(survey: ClusterPoll) -> str:
     lacking = [member for member, reading in _primaries(survey).items() if reading.hot_keys is None]
     return missing_data(lacking, "HOTKEYS GET", "This needs HOTKEYS. On Redis 8.6, run HOTKEYS START.")

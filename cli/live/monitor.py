@@ -1,7 +1,4 @@
-"""Keeps an `Overview` and the last hour's totals up to date.
-
-A *survey* has the latest *reading* (poll) of each node.
-"""
+"""Keeps an `Overview` and the last hour's totals up to date."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ from shoal.cli.live.overview import NodeRow, Overview, Problem
 from shoal.cli.live.totals import Sample, take_sample, totals_of
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import INTERVAL_SECONDS, Observer
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.timeline import Event
 from shoal.cli.observe.wording import EventRow, describe_event, is_detail, listing
 from shoal.cluster.slots import SLOT_COUNT
@@ -48,7 +45,7 @@ class Monitor:
     def latest(self, rounds: int) -> list[Sample]:
         return list(islice(reversed(self.history), rounds))[::-1]
 
-    def _summarize(self, survey: Survey) -> Overview:
+    def _summarize(self, survey: ClusterPoll) -> Overview:
         self._diagnosis.update(survey)
         findings = self._diagnosis.lasting
         nodes = self._rows.update(survey)
@@ -91,7 +88,7 @@ def _problems(findings: Iterable[Finding]) -> list[Problem]:
     return [Problem(each.summary, [*each.evidence], each.full_advice) for each in findings]
 
 
-def _state(survey: Survey, *, has_problems: bool) -> tuple[str, str]:
+def _state(survey: ClusterPoll, *, has_problems: bool) -> tuple[str, str]:
     if not survey.live:
         return "unreachable", "bad"
     has_primary = survey.is_cluster or any(each.reading or each.is_linked for each in survey.primaries)
@@ -100,7 +97,7 @@ def _state(survey: Survey, *, has_problems: bool) -> tuple[str, str]:
     return ("degraded", "warning") if has_problems else ("healthy", "good")
 
 
-def _description(survey: Survey) -> str:
+def _description(survey: ClusterPoll) -> str:
     members = survey.members.values()
     if survey.is_cluster:
         shape = f"Cluster of {count(len(members), 'node')} in {count(len(survey.owners), 'shard')}"
@@ -111,7 +108,7 @@ def _description(survey: Survey) -> str:
     return f"{shape}, {servers}" if servers else shape
 
 
-def _serving(survey: Survey, nodes: Sequence[NodeRow], findings: Sequence[Finding]) -> int:
+def _serving(survey: ClusterPoll, nodes: Sequence[NodeRow], findings: Sequence[Finding]) -> int:
     """Count the slots that clients can use.
 
     A slot can seem to have no owner while it moves, so only a lasting finding counts.
@@ -122,7 +119,7 @@ def _serving(survey: Survey, nodes: Sequence[NodeRow], findings: Sequence[Findin
     return SLOT_COUNT - uncovered - sum(node.slots for node in nodes if node.tone == "bad")
 
 
-def _event_rows(newest_first: list[Event], survey: Survey) -> list[EventRow]:
+def _event_rows(newest_first: list[Event], survey: ClusterPoll) -> list[EventRow]:
     """Return the newest events, with a separate limit for minor ones.
 
     The votes of a large cluster must not push out the failover that they are about.

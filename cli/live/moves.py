@@ -1,8 +1,6 @@
 """The slots that are moving, and how far a reshard has come.
 
 A tool moves a few slots at a time, and no node knows how many will follow. So progress is what has arrived.
-
-A *survey* has the latest poll of each node.
 """
 
 from __future__ import annotations
@@ -12,7 +10,7 @@ from dataclasses import dataclass
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.slots import open_routes
 from shoal.cli.live.overview import Move
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.wording import duration, slot_names
 from shoal.cluster.slot_sets import ranges_of
 
@@ -33,7 +31,7 @@ class Moves:
         self._slots: dict[str, int] = {}
         """By node id, as of the last round."""
 
-    def update(self, survey: Survey, now: float) -> list[Move]:
+    def update(self, survey: ClusterPoll, now: float) -> list[Move]:
         """Describe the running slot migrations, each with the progress of its reshard."""
         routes = [(*ends, slots, "key by key") for ends, slots in open_routes(survey).items()]
         for job in survey.migrations:

@@ -1,7 +1,6 @@
 """The table of nodes, and each node's details.
 
-A *survey* has the latest *reading* (poll) of each node. A database above 0 can live whole on one shard, the
-owner of its *home slot*.
+A database above 0 can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -11,8 +10,8 @@ from itertools import count
 from shoal.cli.diagnosis.reachability import has_wrong_address
 from shoal.cli.live.overview import NodeRow
 from shoal.cli.observe.activity import percentile
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import duration, listing, size, slot_list
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import home_slot
@@ -24,7 +23,7 @@ class NodeRows:
     def __init__(self) -> None:
         self._colors: dict[str, int] = {}
 
-    def update(self, survey: Survey) -> list[NodeRow]:
+    def update(self, survey: ClusterPoll) -> list[NodeRow]:
         """Build the table's rows.
 
         Nodes that are down come first, then those with a warning. The others are grouped by shard.
@@ -36,7 +35,7 @@ class NodeRows:
         )
         return rows
 
-    def _assign_colors(self, survey: Survey) -> None:
+    def _assign_colors(self, survey: ClusterPoll) -> None:
         """Give each shard its own color.
 
         A shard keeps its color through a failover, because the replica had it already.
@@ -53,7 +52,7 @@ class NodeRows:
         }
 
 
-def _state(survey: Survey, member: Member) -> tuple[str, str]:
+def _state(survey: ClusterPoll, member: Member) -> tuple[str, str]:
     """Return a node's state as a label and a severity."""
     peers = survey.peers_of(member).values()
     reading = member.reading
@@ -75,7 +74,7 @@ def _state(survey: Survey, member: Member) -> tuple[str, str]:
     return ("loading", "warning") if reading.number("loading") else ("ok", "good")
 
 
-def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
+def _row(survey: ClusterPoll, member: Member, color: int | None) -> NodeRow:
     role = survey.role_of(member)
     slots = member.slots
     state, tone = _state(survey, member)
@@ -106,7 +105,7 @@ def _row(survey: Survey, member: Member, color: int | None) -> NodeRow:
     return row
 
 
-def _add_rates(row: NodeRow, reading: Reading) -> None:
+def _add_rates(row: NodeRow, reading: NodePoll) -> None:
     if reading.activities and reading.cpu_share is not None:
         row.ops = round(reading.activities[-1].command_rate, 1)
         row.errors = round(reading.activities[-1].error_rate, 1)
@@ -114,7 +113,7 @@ def _add_rates(row: NodeRow, reading: Reading) -> None:
         row.latency_us = percentile(reading.activities[-_LATENCY_ROUNDS:], 0.99)
 
 
-def _lag(survey: Survey, replica: Member, reading: Reading) -> float | None:
+def _lag(survey: ClusterPoll, replica: Member, reading: NodePoll) -> float | None:
     """Return a replica's lag in bytes, or None unless it has its primary's replication ID."""
     primary = survey.members.get(replica.line.primary_id or "")
     source = primary.reading if primary is not None and not primary.is_late else None
@@ -123,12 +122,12 @@ def _lag(survey: Survey, replica: Member, reading: Reading) -> float | None:
     return max(source.number("master_repl_offset") - reading.number("slave_repl_offset"), 0)
 
 
-def server_name(reading: Reading) -> str:
+def server_name(reading: NodePoll) -> str:
     versions = {name: reading.fields.get(f"{name.lower()}_version") for name in ("Shoal", "Valkey", "Redis")}
     return next((f"{name} {version}" for name, version in versions.items() if version), "")
 
 
-def _server_details(reading: Reading) -> dict[str, str]:
+def _server_details(reading: NodePoll) -> dict[str, str]:
     hits, misses, limit = map(reading.number, ("keyspace_hits", "keyspace_misses", "maxmemory"))
     evicted, expired, blocked = map(reading.number, ("evicted_keys", "expired_keys", "blocked_clients"))
     received, sent = (size(1024 * reading.number(f"instantaneous_{way}_kbps")) for way in ("input", "output"))
@@ -147,11 +146,11 @@ def _server_details(reading: Reading) -> dict[str, str]:
     }
 
 
-def _ago(reading: Reading, moment: float) -> str:
+def _ago(reading: NodePoll, moment: float) -> str:
     return f"{duration(max((reading.clock or reading.time) - moment, 0))} ago"
 
 
-def _last_save(reading: Reading) -> str:
+def _last_save(reading: NodePoll) -> str:
     """Say how long ago the node saved. Empty if it never did, although INFO then gives its start time."""
     saved = reading.number("rdb_last_save_time")
     is_after_start = (reading.clock or reading.time) - saved < (reading.uptime or 0) - 2
@@ -161,18 +160,18 @@ def _last_save(reading: Reading) -> str:
     return _ago(reading, saved) if is_after_start or has_succeeded else ""
 
 
-def _has_failed(reading: Reading, status: str = "rdb_last_bgsave_status") -> bool:
+def _has_failed(reading: NodePoll, status: str = "rdb_last_bgsave_status") -> bool:
     return reading.fields.get(status) == "err"
 
 
-def _disk(reading: Reading) -> str:
+def _disk(reading: NodePoll) -> str:
     """The last save, in a word or two."""
     if reading.number("aof_enabled"):
         return "AOF failed" if _has_failed(reading, "aof_last_write_status") else "AOF"
     return "failed" if _has_failed(reading) else _last_save(reading) or "none"
 
 
-def _disk_details(reading: Reading) -> dict[str, str]:
+def _disk_details(reading: NodePoll) -> dict[str, str]:
     save = [
         _last_save(reading) or "none since the start",
         f"{reading.number('rdb_changes_since_last_save'):,.0f} changes since then",

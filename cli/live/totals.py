@@ -1,7 +1,4 @@
-"""The figures of all nodes together, in one round.
-
-A *survey* has the latest *reading* (poll) of each node.
-"""
+"""The figures of all nodes together, in one round."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from typing import NamedTuple
 from shoal.cli.diagnosis.reachability import has_exited
 from shoal.cli.live.workload import command_title
 from shoal.cli.observe.activity import Activity, percentile
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, microseconds, rate, size
 
 UNKNOWN = "unknown"
@@ -44,7 +41,7 @@ class Sample(NamedTuple):
     slowest_node: str
 
 
-def current_activities(survey: Survey) -> dict[Member, Activity]:
+def current_activities(survey: ClusterPoll) -> dict[Member, Activity]:
     return {
         member: reading.activities[-1]
         for member, reading in survey.live.items()
@@ -52,7 +49,7 @@ def current_activities(survey: Survey) -> dict[Member, Activity]:
     }
 
 
-def take_sample(survey: Survey, now: float) -> Sample:
+def take_sample(survey: ClusterPoll, now: float) -> Sample:
     active = current_activities(survey)
     everywhere = active.values()
     primaries = [active[each] for each in survey.primaries if each in active]
@@ -92,7 +89,7 @@ def _greatest(counters: Iterable[Counter[str]]) -> str:
     return max(+total, key=total.__getitem__, default="")
 
 
-def totals_of(survey: Survey, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
+def totals_of(survey: ClusterPoll, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
     """The totals as text, and what each of the partial ones leaves out."""
     active = current_activities(survey)
     primaries = survey.primaries

@@ -1,7 +1,4 @@
-"""What the nodes spend their time on: commands, errors and the slow log.
-
-A *survey* has the latest *reading* (poll) of each node.
-"""
+"""What the nodes spend their time on: commands, errors and the slow log."""
 
 from __future__ import annotations
 
@@ -11,14 +8,14 @@ from heapq import nlargest
 
 from shoal.cli.console.output import escape
 from shoal.cli.live.overview import CommandRow, ErrorRow, SlowRow
-from shoal.cli.observe.survey import Member, Survey
+from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import listing
 
 ROWS_SHOWN = 8
 SLOW_COMMANDS_KEPT = 100
 
 
-def command_rows(survey: Survey) -> list[CommandRow]:
+def command_rows(survey: ClusterPoll) -> list[CommandRow]:
     """The commands that took the most time on the primaries in the last rounds.
 
     The commands for polling are left out. The tool subtracts its own calls, but not those of a second
@@ -47,7 +44,7 @@ def command_title(name: str) -> str:
     return escape(name.upper().replace("|", " "))
 
 
-def error_rows(survey: Survey) -> list[ErrorRow]:
+def error_rows(survey: ClusterPoll) -> list[ErrorRow]:
     by_code: defaultdict[str, Counter[Member]] = defaultdict(Counter)
     for member, reading in survey.live.items():
         for activity in reading.activities:
@@ -66,7 +63,7 @@ class MergedSlowLog:
     def __init__(self) -> None:
         self._rows: dict[tuple[int, str, int], SlowRow] = {}
 
-    def update(self, survey: Survey) -> list[SlowRow]:
+    def update(self, survey: ClusterPoll) -> list[SlowRow]:
         oldest = min(self._rows) if len(self._rows) == SLOW_COMMANDS_KEPT else ()
         for member, reading in survey.live.items():
             for each in reading.slow_commands or ():
@@ -78,12 +75,12 @@ class MergedSlowLog:
         return list(self._rows.values())
 
 
-def slow_note(survey: Survey) -> str:
+def slow_note(survey: ClusterPoll) -> str:
     lacking = [member for member, reading in survey.live.items() if reading.slow_commands is None]
     return missing_data(lacking, "SLOWLOG GET", "This needs SLOWLOG GET.")
 
 
-def latency_note(survey: Survey) -> str:
+def latency_note(survey: ClusterPoll) -> str:
     lacking = [member for member, reading in survey.live.items() if reading.counts.durations is None]
     return missing_data(
         lacking, "LATENCY HISTOGRAM", "This needs latency-tracking, on Shoal, Valkey or Redis 7."

@@ -1,14 +1,13 @@
 """Where the whole databases of a cluster live.
 
 A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
-A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cluster.slots import home_slot
 
 
@@ -22,7 +21,7 @@ class DatabaseRow:
     """None if the owner does not tell."""
 
 
-def database_rows(survey: Survey) -> list[DatabaseRow]:
+def database_rows(survey: ClusterPoll) -> list[DatabaseRow]:
     rows = []
     for number in survey.topology.whole_databases:
         slot = home_slot(number)

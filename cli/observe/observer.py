@@ -1,8 +1,6 @@
 """Finds the nodes of a cluster, or the replicas of a standalone server, and keeps reading them.
 
 Unlike `topology.discovery.Cluster`, it does not wait for a node that hangs, and it outlives any failure.
-
-A *survey* has the latest *reading* (poll) of each node.
 """
 
 from __future__ import annotations
@@ -19,9 +17,9 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.events import NodeEvent, derive_notes
 from shoal.cli.observe.probe import Probe
-from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.standalone import StandaloneNodes, standalone_notes
-from shoal.cli.observe.survey import Member, Survey, cluster_members
+from shoal.cli.observe.survey import ClusterPoll, Member, cluster_members
 from shoal.cli.observe.timeline import Timeline
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cluster.state.changes import state_changed
@@ -35,7 +33,7 @@ _WITNESS = "this tool"
 
 
 class Observer:
-    survey: Survey
+    survey: ClusterPoll
 
     def __init__(
         self,
@@ -54,7 +52,7 @@ class Observer:
         self._endpoints = Endpoints(seed)
         self._standalone = StandaloneNodes(seed)
         self._probes: dict[Address, Probe] = {}
-        self._recorded: dict[str, Reading] = {}
+        self._recorded: dict[str, NodePoll] = {}
         """By node id, the last reading whose events are in the timeline."""
         self._last_members: dict[str, Member] = {}
         self._round_started = trio.current_time()
@@ -63,7 +61,7 @@ class Observer:
         """Take the first survey. Raises CliError if the seed cannot be read."""
         await _read(self._probe_only([self._seed]), inf)
         first = self._probes[self._seed].result
-        if not isinstance(first, Reading):
+        if not isinstance(first, NodePoll):
             raise first or CliError(f"{self._seed} did not answer")
         self._endpoints = Endpoints(self._seed, first.endpoint_type)
         self.seed_node = first.node
@@ -109,7 +107,7 @@ class Observer:
                 self.timeline.add(member.id, event)
             self._recorded[member.id] = reading
 
-    def _add_start(self, member: Member, reading: Reading) -> None:
+    def _add_start(self, member: Member, reading: NodePoll) -> None:
         """Add a start event, derived from the node's uptime.
 
         No node records its own start. In a cluster, only a restart is news.
@@ -141,12 +139,12 @@ class Observer:
 
         If no member answers but the seed's address does, the cluster was replaced with a new one.
         """
-        readings = [probe.result for probe in self._probes.values() if isinstance(probe.result, Reading)]
+        readings = [probe.result for probe in self._probes.values() if isinstance(probe.result, NodePoll)]
         members = [reading for reading in readings if reading.node.id in self.survey.members]
         roots = members or [reading for reading in readings if reading.node.address == self._seed]
         self.survey = self._survey(max(roots, key=lambda each: len(each.lines), default=self.survey.root))
 
-    def _survey(self, root: Reading) -> Survey:
+    def _survey(self, root: NodePoll) -> ClusterPoll:
         """Combine the probes' latest results into a view of the cluster that `root` belongs to."""
         results = {address: probe.result for address, probe in self._probes.items()}
         now = trio.current_time()
@@ -159,7 +157,7 @@ class Observer:
             member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
             member.is_local = member.announced in self._local or member.line.address in self._local
         ages = (probe.age for probe in self._probes.values() if not probe.hangs)
-        return Survey(root, members, max(ages, default=0))
+        return ClusterPoll(root, members, max(ages, default=0))
 
 
 async def _read(probes: Iterable[Probe], timeout: float) -> None:
@@ -171,7 +169,7 @@ async def _read(probes: Iterable[Probe], timeout: float) -> None:
                 await done.wait()
 
 
-def _new_events(before: Reading | None, after: Reading) -> list[NodeEvent]:
+def _new_events(before: NodePoll | None, after: NodePoll) -> list[NodeEvent]:
     """Return a node's events since its previous reading: those it reports, or else inferred ones."""
     if after.events is not None:
         known = {event.id: event for event in before.events or ()} if before is not None else {}

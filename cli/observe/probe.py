@@ -8,7 +8,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connect
 from shoal.cli.observe.reader import Reader
-from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.requests import TIMEOUT
 
 _HANG_SECONDS = 2
@@ -21,7 +21,7 @@ class Probe:
     def __init__(
         self, address: Address, credentials: Credentials, *, with_traffic: bool, is_seed: bool = False
     ) -> None:
-        self.result: Reading | CliError | None = None
+        self.result: NodePoll | CliError | None = None
         self.age = 0
         """How many rounds have begun since the one that asked for `result`."""
         self.hangs = False
@@ -71,7 +71,7 @@ class Probe:
         finally:
             await trio.aclose_forcefully(link.raw_stream())
 
-    def _finish(self, result: Reading | CliError) -> None:
+    def _finish(self, result: NodePoll | CliError) -> None:
         self.result = result
         self.age = self._rounds_missed
         self.hangs = isinstance(result, CliError) and trio.current_time() - self._requested_at > _HANG_SECONDS

@@ -14,7 +14,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.observe.activity import Activity, difference, parse_counts
 from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
-from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
@@ -59,9 +59,9 @@ class Reader:
         self._started: float | None = None
         self._events: dict[int, NodeEvent] = {}
         self._cursor = 0
-        self._last: Reading | None = None
+        self._last: NodePoll | None = None
 
-    async def read(self) -> Reading:
+    async def read(self) -> NodePoll:
         """Poll the node once, and compute its rates since the previous poll."""
         if trio.current_time() - self._settings_read_at >= SETTINGS_SECONDS:
             await self._read_settings()
@@ -96,7 +96,7 @@ class Reader:
         if self._started is None and "uptime_in_seconds" in fields:
             self._started = time.time() - as_number(fields["uptime_in_seconds"])
 
-    async def _read_state(self) -> Reading:
+    async def _read_state(self) -> NodePoll:
         is_cluster = self._settings.get("cluster_enabled") != "0"
         commands: list[Command] = [("INFO", *_SECTIONS.split()), ("TIME",)]
         if is_cluster:
@@ -122,12 +122,12 @@ class Reader:
         else:
             node = StandaloneNode(self._address, fields).as_live_node()
         fields |= node.state
-        reading = Reading(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
+        reading = NodePoll(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
         reading.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
         reading.started = self._started
         return reading
 
-    async def _read_cluster(self, reading: Reading) -> None:
+    async def _read_cluster(self, reading: NodePoll) -> None:
         """Add a Shoal node's cluster events, and a primary's atomic slot migrations, to the reading.
 
         Migrations are listed with Valkey's command or, if the node refuses that, with Redis's.
@@ -153,7 +153,7 @@ class Reader:
         self._events = dict(list(self._events.items())[-CAPACITY:])
         return list(self._events.values())
 
-    async def _read_traffic(self, reading: Reading) -> None:
+    async def _read_traffic(self, reading: NodePoll) -> None:
         reading.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
         owned = reading.node.line.slot_bits
         if owned:

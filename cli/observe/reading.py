@@ -26,7 +26,7 @@ _MOVING_COMMANDS = ("migrate", "restore-asking", "cluster|setslot")
 
 
 @dataclass
-class Reading:
+class NodePoll:
     """One poll of a node.
 
     `fields` combines INFO, CLUSTER INFO and a few directives. None means that the node cannot tell.
@@ -62,7 +62,7 @@ class Reading:
     endpoint_type: EndpointType = EndpointType.IP
     """Only the first reading of the seed has asked for it."""
 
-    def follow(self, last: Reading, activity: Activity | None) -> None:
+    def follow(self, last: NodePoll, activity: Activity | None) -> None:
         """Fill in what needs the previous reading of the same process."""
         has_same_owners = self.node.slot_owners() == last.node.slot_owners()
         self.owners_changed_at = last.owners_changed_at if has_same_owners else self.time

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
-from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.survey import Member
 from shoal.cli.topology.standalone import StandaloneNode, standalone_entry
 from shoal.cluster.state.changes import recovered
@@ -46,12 +46,12 @@ class StandaloneNodes:
         self._run_ids: dict[Address, str] = {}
         """Addresses with the same run id, such as localhost and 127.0.0.1, are one node. The first counts."""
 
-    def members(self, results: Mapping[Address, Reading | CliError | None], now: float) -> list[Member]:
+    def members(self, results: Mapping[Address, NodePoll | CliError | None], now: float) -> list[Member]:
         """Update the known primary and replicas from the latest polls, and return them."""
         readings = {
             address: result
             for address, result in results.items()
-            if isinstance(result, Reading) and self._belongs(address, result)
+            if isinstance(result, NodePoll) and self._belongs(address, result)
         }
         self._run_ids |= {
             address: each.fields.get("run_id", str(address)) for address, each in readings.items()
@@ -68,12 +68,12 @@ class StandaloneNodes:
             member.is_linked = address in linked
             if member.reading is None:
                 member.failure = (
-                    CliError("an unrelated server answers") if isinstance(result, Reading) else result
+                    CliError("an unrelated server answers") if isinstance(result, NodePoll) else result
                 )
             members.append(member)
         return members
 
-    def _belongs(self, address: Address, reading: Reading) -> bool:
+    def _belongs(self, address: Address, reading: NodePoll) -> bool:
         """Whether the server that has answered is part of this replication group.
 
         Behind NAT or a tunnel, another server may answer at the address of a replica.
@@ -82,7 +82,7 @@ class StandaloneNodes:
             return False
         return address in self._run_ids or self._lines[address].is_primary or not reading.node.is_primary
 
-    def _learn(self, address: Address, reading: Reading, now: float) -> set[Address]:
+    def _learn(self, address: Address, reading: NodePoll, now: float) -> set[Address]:
         """Record a node and those that it names. Returns those to which it has a working link."""
         node = StandaloneNode(address, reading.fields)
         primary = self._canonical_address(node.primary) if node.primary else None

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
-from shoal.cli.observe.reading import Reading
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.topology.conditions import States
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cli.topology.migrations import Migration
@@ -17,7 +17,7 @@ from shoal.cluster.slot_sets import ALL_SLOTS
 
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
 
-Results = Mapping[Address, Reading | CliError | None]
+Results = Mapping[Address, NodePoll | CliError | None]
 """What each probe has last found. None means that it has not finished yet."""
 
 
@@ -27,7 +27,7 @@ class Member:
 
     line: NodeEntry
     announced: Address
-    reading: Reading | None
+    reading: NodePoll | None
     failure: CliError | None = None
     """Why it cannot be read at its announced address."""
     stranger: str = ""
@@ -61,13 +61,13 @@ class Member:
         return str(self.announced) if self.line.is_addressable and not self.stranger else self.id[:8]
 
 
-class Survey:
+class ClusterPoll:
     """The cluster that `root` belongs to, or a standalone server with its primary and replicas.
 
     If no node answers, `root` is an old reading. No result was asked for more than `age` rounds ago.
     """
 
-    def __init__(self, root: Reading, members: Sequence[Member], age: int) -> None:
+    def __init__(self, root: NodePoll, members: Sequence[Member], age: int) -> None:
         self.root = root
         self.is_cluster = root.is_cluster
         self.age = age
@@ -124,7 +124,7 @@ class Survey:
     def replicas_of(self, primary: Member) -> list[Member]:
         return [member for member in self.members.values() if member.line.primary_id == primary.id]
 
-    def peers_of(self, member: Member) -> dict[Member, Reading]:
+    def peers_of(self, member: Member) -> dict[Member, NodePoll]:
         """The other nodes that answer and know it."""
         return {
             peer: view for peer, view in self.live.items() if peer is not member and member.id in view.lines
@@ -135,9 +135,9 @@ class Survey:
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
 
 
-def cluster_members(root: Reading, results: Results, endpoints: Endpoints | None = None) -> list[Member]:
+def cluster_members(root: NodePoll, results: Results, endpoints: Endpoints | None = None) -> list[Member]:
     """The nodes that `root` and its peers know. Other servers are ignored."""
-    by_id = {each.node.id: each for each in results.values() if isinstance(each, Reading)}
+    by_id = {each.node.id: each for each in results.values() if isinstance(each, NodePoll)}
     views = [root, *(by_id[node_id] for node_id in root.lines if node_id in by_id)]
     lines: dict[str, NodeEntry] = {}
     for line in (line for view in views for line in view.lines.values()):
@@ -160,14 +160,14 @@ def _choose_address(
     """Return the first candidate that leads to the node or is yet to be read, and those that have failed."""
     for index, address in enumerate(candidates):
         result = results.get(address)
-        if result is None or (isinstance(result, Reading) and result.node.id == node_id):
+        if result is None or (isinstance(result, NodePoll) and result.node.id == node_id):
             return address, candidates[:index]
     refusing = (address for address in candidates if isinstance(results[address], ReplyError))
     return next(refusing, candidates[0]), candidates
 
 
 def _find_member(
-    line: NodeEntry, reading: Reading | None, candidates: Sequence[Address], results: Results
+    line: NodeEntry, reading: NodePoll | None, candidates: Sequence[Address], results: Results
 ) -> Member:
     """Combine a node's line of CLUSTER NODES with whatever has answered at its address."""
     if _has_no_address(line) and reading is None:  # the seed's host would lead to some other node
@@ -175,7 +175,7 @@ def _find_member(
     address, tried = _choose_address(line.id, candidates, results)
     member = Member(line if reading is None else reading.node.line, address, reading, tried=tried)
     there = results.get(member.announced)
-    if not isinstance(there, Reading):
+    if not isinstance(there, NodePoll):
         member.failure = there
     elif there.node.id == line.id:
         member.reading = there

@@ -1,7 +1,4 @@
-"""Numbers, lists and events as people read them.
-
-A *survey* has the latest poll of each node.
-"""
+"""Numbers, lists and events as people read them."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.timeline import Event
 from shoal.cli.topology.views import SlotRange
 from shoal.cluster.quorum import majority
@@ -93,7 +90,7 @@ class EventRow:
         return f"{moment}  {self.kind:<12}  {self.text} {self.remark}".rstrip()
 
 
-def describe_event(event: Event, survey: Survey) -> EventRow:
+def describe_event(event: Event, survey: ClusterPoll) -> EventRow:
     note = event.note
     seen_by = sorted(map(survey.with_names, event.witnesses))
     is_own = all(map(note.text.startswith, event.witnesses))

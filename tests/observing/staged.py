@@ -17,8 +17,8 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.activity import Activity, Counts
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Survey, cluster_members
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll, cluster_members
 from shoal.cli.observe.timeline import Timeline
 from shoal.cli.topology.views import LiveNode, NodeEntry
 from shoal.cluster.slots import SLOT_COUNT
@@ -81,16 +81,16 @@ class Stage:
                 continue
             refusal = ConnectionLostError(f"cannot connect to {address} (Connection refused)")
             self._results[address] = refusal if index in self.down else self._reading(index)
-        readings = (each for each in self._results.values() if isinstance(each, Reading))
+        readings = (each for each in self._results.values() if isinstance(each, NodePoll))
         root = next(readings, None) or self.survey.root
         members = cluster_members(root, self._results)
         for member in members:
             member.is_late = self._ages[member.announced] > 2
-        self.survey = Survey(root, members, max(self._ages.values()))
+        self.survey = ClusterPoll(root, members, max(self._ages.values()))
 
-    def _reading(self, index: int) -> Reading:
+    def _reading(self, index: int) -> NodePoll:
         line, address = self.lines[index], self.address(index)
-        reading = Reading(
+        reading = NodePoll(
             LiveNode(line, address, 1000, tuple(self.lines)), dict(self.fields), self._time, 0, None
         )
         reading.counts.durations, reading.slow_commands, reading.hot_keys, reading.slot_rates = (
@@ -99,7 +99,7 @@ class Stage:
             [],
             {},
         )
-        if isinstance(last := self._results.get(address), Reading):
+        if isinstance(last := self._results.get(address), NodePoll):
             counts = (
                 Counts(self.calls.copy(), self.calls.copy(), self.errors.copy()) if line.ranges else Counts()
             )

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.cli.diagnosis.layout import unmet_layout
-from shoal.cli.observe.survey import Survey
+from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.topology.migrations import Migration
 from shoal.cluster.layout.planning.steps import IS_BUSY
 from shoal.cluster.state.record import Record
@@ -16,7 +16,7 @@ from shoal.cluster.voters import keepers
 from tests.observing.staged import Stage
 
 
-def waiting_for(obstacle: str, upgraded: int = 4) -> Survey:
+def waiting_for(obstacle: str, upgraded: int = 4) -> ClusterPoll:
     survey = Stage(shards=2).survey
     for reading in list(survey.live.values())[:upgraded]:
         reading.fields.update(

@@ -15,8 +15,8 @@ from shoal.cli.diagnosis.subjects import find_subject
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.events import NodeEvent
-from shoal.cli.observe.reading import Reading
-from shoal.cli.observe.survey import Survey, cluster_members
+from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.survey import ClusterPoll, cluster_members
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.cluster.reports import cluster_nodes
@@ -50,7 +50,7 @@ def served_slots(node: Node) -> int:
     return node.view.myself.slot_bits & ~(gates.paused_slots if is_late else 0)
 
 
-def read(node: Node) -> Reading:
+def read(node: Node) -> NodePoll:
     server, keyspace = node.server, node.server.keyspace
     view = tuple(parse_cluster_nodes(cluster_nodes(node.view).decode()))
     state = parse_info(cluster_info_text(server, node.cluster).decode())
@@ -61,10 +61,10 @@ def read(node: Node) -> Reading:
     )
     history = node.cluster.machine.history.since(0)
     events = [NodeEvent(each.note, each.first_ms / 1000, each.last_ms / 1000) for each in history]
-    return Reading(live, fields | state, keyspace.steady_ms / 1000, 0, keyspace.now_ms / 1000, events=events)
+    return NodePoll(live, fields | state, keyspace.steady_ms / 1000, 0, keyspace.now_ms / 1000, events=events)
 
 
-def survey_of(nodes: Sequence[Node]) -> Survey:
+def survey_of(nodes: Sequence[Node]) -> ClusterPoll:
     """As asked at the node that knows most others."""
     readings = {Address(*node.address): read(node) for node in nodes}
     silent = {
@@ -73,7 +73,7 @@ def survey_of(nodes: Sequence[Node]) -> Survey:
         for peer in node.view.others()
     }
     root = max(readings.values(), key=lambda each: len(each.lines))
-    return Survey(root, cluster_members(root, silent | readings), 0)
+    return ClusterPoll(root, cluster_members(root, silent | readings), 0)
 
 
 class OutagesAreExplained(Checker):
