@@ -132,10 +132,9 @@ def test_a_durable_shard_takes_a_spare_and_the_tool_says_how_it_goes_on_without_
 
         second = kill_replica()
         wait_until(lambda: "too few replicas confirm its writes" in advice(), "no spare is left")
-        assert (
-            "shoal del-node, and spares take their seats" in advice()
-            and "run: shoal add-node" not in advice()
-        )
+        explanation = advice()
+        assert "start a spare: a new node with the same directives" in explanation
+        assert "shoal add-node" not in explanation
         assert shoal("del-node", primary.address, second.address).status == 0
         shutil.rmtree(first.directory)
         first.start()

@@ -76,6 +76,7 @@ def test_a_replica_does_not_trust_its_link_to_a_silent_primary():
     assert not exits(cluster, replica)
 
 
+@pytest.mark.smoke
 def test_a_primary_does_not_trust_its_link_to_a_silent_replica():
     cluster, primary, replica = start(1, repl_ping_replica_period=30)
     fill_disk(primary)

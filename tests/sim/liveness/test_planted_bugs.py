@@ -3,9 +3,16 @@
 import pytest
 
 from tests.sim.bugs import bugs_of
-from tests.sim.runs import is_found
+from tests.sim.runs import Settings, is_found
 
 
 @pytest.mark.parametrize("bug", bugs_of("liveness"))
 def test_a_planted_bug_is_found(bug):
     assert is_found(bug)
+
+
+@pytest.mark.smoke
+def test_a_cluster_without_a_planted_bug_passes():
+    result = Settings(features=("fresh", "layout", "small"), lasting_fault="broken_link").run(0)
+    assert not result.problem
+    assert result.counts["lasting: broken link"] == 1
