@@ -29,7 +29,7 @@ class Received(NamedTuple):
     watched: Sequence[str] = ()
     volatile: Sequence[str] = ()
     persistent: Sequence[str] = ()
-    """Its existing keys with and without a TTL, before it runs. For a flush, the keys of its database."""
+    """The command's keys that exist before it runs, with and without a TTL. For a flush, its database's."""
     pops_for_good: bool = False
     """Whether it takes an element from a list, and the server keeps no copy."""
     is_during_delay: bool = False

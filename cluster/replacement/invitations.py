@@ -19,9 +19,9 @@ class Membership(StrEnum):
 
     STRANGER = "stranger"
     JOINED = "joined"
-    """It was a stranger when it took the address, and is a member now."""
+    """The node was a stranger when it took the address, and is a member now."""
     MOVED = "moved"
-    """It was a member before."""
+    """The node was a member before it took the address."""
     REMOVED = "removed"
     """An operator has sent CLUSTER FORGET for it."""
 

@@ -31,7 +31,7 @@ class Health(IntEnum):
     STUCK = 3
     """A script has run for longer than a command may."""
     DISK_ERROR = 4
-    """Its disk hangs, it cannot write its AOF, or its snapshots fail and that stops writes."""
+    """The node's disk hangs, it cannot write its AOF, or its snapshots fail and that stops writes."""
     UNSAVED = 5
     """It cannot save nodes.conf, so it neither votes nor promises a term."""
     CUT_OFF = 6
@@ -118,7 +118,7 @@ class Progress:
     """What a primary remembers of one replica's progress (see health/replica_progress.py)."""
 
     link: ReplicaLink | None = None
-    """Its connection in the last tick."""
+    """The replica's connection in the last tick."""
     idle_ms: int = 0
     """The time since it last made progress. `has_timed_out` says that this has exceeded the limit."""
     has_timed_out: bool = False

@@ -100,7 +100,7 @@ CRON_SECONDS = 0.1
 IDLE_CRON_SECONDS = 1.05
 """In a cluster, the tick of the state machine comes a little earlier, and both share one wake-up."""
 ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster, DeliverPublish})
-"""Those of a quiescent node."""
+"""The effects that even a quiescent node has."""
 CLUSTER_EFFECTS = frozenset({CloseLink, Connect, LogLine, PersistConfig, TopologyChanged})
 """These end quiescence, but leave the node idle (see idle_mode.py)."""
 

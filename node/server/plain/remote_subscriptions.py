@@ -39,7 +39,7 @@ class RemoteSubscriptions:
         """Each subscription, with the slot on whose owner the `Subscriber` itself has it."""
         self._subscribed: dict[Link, dict[Subscription, None]] = {}
         self._ending: set[tuple[Link, Subscription]] = set()
-        """Those that the client has ended, until the primary confirms that."""
+        """The subscriptions that the client has ended, until the primary confirms that."""
 
     def add(self, subscription: Subscription, main_slot: int) -> None:
         """Subscribe on the shards other than that of `main_slot`."""

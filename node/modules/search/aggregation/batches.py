@@ -53,7 +53,7 @@ class Batch:
 
     def __init__(self, ranks: Ids, columns: dict[bytes, Column]) -> None:
         self.ranks = ranks
-        """They break ties: at first the serials of the documents, and after SORTBY the positions."""
+        """Tie-breakers: at first the serials of the documents, and after SORTBY the positions."""
         self.columns = columns
         self.count = len(ranks)
         self.work = (len(columns) + 1) * (CALL_UNITS + self.count // ROWS_PER_UNIT)
