@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import inspect
 import json
 import struct
 import tracemalloc
@@ -457,9 +458,11 @@ def test_a_refused_descent_calls_python_once_for_many_values(monkeypatch, path):
     monkeypatch.setattr(limits, "FREE_WORK", 500_000)
     server = Ours()
     ask(server, "JSON.SET", "k", "$", "[" + ",".join(['{"a":' * 60 + "1" + "}" * 60] * 100) + "]")
-    with cProfile.Profile(builtins=False) as profile:
+    with cProfile.Profile() as profile:
         assert "too often" in str(ask(server, "JSON.GET", "k", path))
-    assert sum(entry.callcount for entry in profile.getstats()) < 10_000
+    # Python 3.14 ignores Profile(builtins=False), so built-in functions are left out here.
+    python_calls = sum(entry.callcount for entry in profile.getstats() if inspect.iscode(entry.code))
+    assert 0 < python_calls < 10_000
 
 
 def test_a_replayed_write_has_no_limit_on_its_path(monkeypatch):
