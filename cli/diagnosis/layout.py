@@ -1,25 +1,30 @@
 """What a cluster with `cluster-layout` does next, and what it waits for.
 
-A *condition* is a problem that a node reports about itself in INFO. The *layout* is the wanted number of
-shards and replicas, and a node's *plan* is the next step towards it.
+That directive sets the number of shards and replicas. Each node plans the next step towards it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import takewhile
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import forced_repair
+from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.wording import slot_names
 from shoal.cli.topology.liveness import down_among
-from shoal.cli.topology.remedies import (
-    shell_command,
-)
+from shoal.cli.topology.migrations import Migration
+from shoal.cli.topology.remedies import shell_command
+from shoal.cluster.state.history import Kind
 
 _FIELDS = "cluster_layout", "cluster_layout_state", "cluster_layout_step", "cluster_layout_obstacle"
 _OUT_OF_MEMORY = "(OOM)"
 """The error code with which the target of a migration refuses keys."""
+_RAISE_MAXMEMORY = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
+_RETRY_SECONDS = 65
+"""A source retries a migration within this time, if the layout still needs it."""
 _STATES = {
     "changing": ("The cluster is on its way to cluster-layout {}.", "Nothing. It goes on by itself."),
     "waiting": (
@@ -31,6 +36,50 @@ _STATES = {
         "End the pause when the maintenance is over.",
     ),
 }
+
+
+def failing_migrations(survey: ClusterPoll) -> Iterator[Finding]:
+    """Report the layout's migrations that have failed more than once in a row, although both ends run."""
+    for source, reading in survey.live.items():
+        if reading.fields.get("cluster_layout_state") not in ("changing", "waiting"):
+            continue
+        failures = _unresolved_failures(reading)
+        if len(failures) < 2:
+            continue
+        last = failures[0]
+        target = survey.members.get(last.target)
+        if target not in survey.live:
+            continue
+        advice = (
+            f"Check that {source} can reach the client port of {target} and log in there, and read the logs "
+            "of both. It retries within a minute."
+        )
+        yield Finding(
+            "failing-migration",
+            f"The migration of {slot_names(last.slots)} from {source} to {target} keeps failing.",
+            [f"The last {len(failures)} attempts have failed", last.message],
+            _RAISE_MAXMEMORY if _OUT_OF_MEMORY in last.message else advice,
+            [last.source, last.target],
+            last.slots,
+        )
+
+
+def _unresolved_failures(source: NodePoll) -> list[Migration]:
+    """Return a node's latest series of failed exports, newest first, which is how the node lists them.
+
+    There is none if the node has stopped retrying, or if its current attempt has come further.
+    """
+    exports = [job for job in source.migrations if job.source == source.node.id]
+    ended = [job for job in exports if not job.is_running]
+    failures = list(takewhile(lambda job: job.state == "failed", ended))
+    if not failures:
+        return []
+    if exports[0].is_running:
+        has_come_further = exports[0].copied_bytes > max(job.copied_bytes for job in failures)
+        return [] if has_come_further else failures
+    events = source.recent_notes(Kind.MIGRATION, source.node.id, _RETRY_SECONDS)
+    awaits_retry = any(event.slots & failures[0].slots for event in events)
+    return failures if awaits_retry else []
 
 
 def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
@@ -57,7 +106,7 @@ def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
     elif errors := [text for text in (obstacle, *_last_failures(survey)) if _OUT_OF_MEMORY in text]:
         summary = _STATES["waiting"][0]
         evidence.append(f"Waiting: {errors[0]}")
-        advice = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
+        advice = _RAISE_MAXMEMORY
     elif no_quorum := survey.root.conditions.get("no-record-quorum"):
         summary = "No migration can end, and no durable shard can fail over."
         advice = "Start or reconnect the missing keepers of the cluster record."

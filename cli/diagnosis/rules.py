@@ -28,6 +28,7 @@ _RULES = (
     slots.stalled_migrations,
     slots.stale_views,
     hosts.full_memory,
+    layout.failing_migrations,
     hosts.wrong_clocks,
     failover.unreplicated_primaries,
     losses.lost_keys,

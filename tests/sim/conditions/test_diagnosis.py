@@ -15,6 +15,7 @@ from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import logged, start
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
 
 GIVE_UP = "--fix-with-unreachable-primaries"
@@ -108,3 +109,24 @@ def test_a_drain_that_evicts_gets_a_warning():
         fleet.ask(node, "CONFIG", "SET", "maxmemory", EMPTY_SERVER_BYTES + 350_000)
     fleet.set_layout(Layout(1, 0))
     assert "evicted-for-slots" in why(fleet.settle(), node)
+
+
+@pytest.mark.parametrize("link", ["refuses", "is silent"])
+def test_a_migration_that_keeps_failing_is_a_problem(link):
+    fleet = filled(Layout(2, 0), repl_timeout=3)
+    first, second = fleet.nodes
+    paths = {(first.host, second.host, PORT), (second.host, first.host, PORT)}
+    if link == "refuses":
+        fleet.network.refuse(paths)
+    else:
+        fleet.network.cut([first.host], [second.host], PORT)
+    fleet.set_layout(Layout(1, 0))
+    fleet.run(10_000)
+    for node in fleet.nodes * 2:
+        status, document = run_tool(fleet, "why cluster", first=node)
+        assert status == 1
+        assert document["findings"][0]["cause"] == "failing-migration"
+        assert "client port" in document["findings"][0]["advice"]
+    fleet.network.stop_refusing(paths)
+    fleet.network.heal()
+    assert "failing-migration" not in why(fleet.settle(), first)
