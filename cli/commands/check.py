@@ -7,6 +7,7 @@ only background work.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.network.addresses import Address
@@ -15,18 +16,28 @@ from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.topology.advice import advise, advise_on_migration
 from shoal.cli.topology.conditions import States, conditions_in
-from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import DurableProblem, find_durable_problems
 from shoal.cli.topology.health import check
-from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
 from shoal.cli.topology.lost_nodes import lost_node_warnings
-from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.migrations import Migration, running_migrations
 from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
 from shoal.cli.topology.reports import describe, describe_health, print_summary, report
 from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
-from shoal.cli.topology.zones import read_zones, zone_warnings
+from shoal.cli.topology.zones import Zones, read_zones, zone_warnings
 from shoal.cluster.slots import SLOT_COUNT
+
+
+class _Facts(NamedTuple):
+    """What the check reads from the nodes besides CLUSTER NODES."""
+
+    states: States
+    key_counts: KeyCounts | None
+    migrations: list[Migration]
+    zones: Zones
+    settings: Comparison
 
 
 async def run_check(
@@ -42,60 +53,67 @@ async def run_check(
     With `strict`, all nodes must also answer, serve, replicate and have the same settings.
     """
     async with open_cluster(seed, credentials) as cluster:
-        states = await wait_for_service(cluster, GRACE_SECONDS if check(cluster.view).sound else 0)
-        view = cluster.view
-        counts = await count_everywhere(cluster, range(SLOT_COUNT)) if search_multiple_owners else None
-        health = check(view, counts)
-        print_summary(view, printer)
-        report(view, health, printer, owners=search_multiple_owners)
-        sound = health.sound and not (search_multiple_owners and health.multiple_owners)
-        migrations = [advise_on_migration(view, each) for each in await running_migrations(cluster)]
-        advice = advise(view, health) + migrations
-        for each in advice:
-            printer.line(str(each))
-        outages = find_outages(view, states)
-        durable = _check_durability(view, states, printer)
-        zones = await read_zones([cluster.connection(node.id) for node in view.nodes])
-        warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, zones)]
-        for text in warnings:
-            printer.warning(text)
-        is_waiting = any(each.is_outage for each in durable)
-        has_displaced_owner = any(line.ranges for line in view.displaced)
-        if not (sound or is_waiting or health.unchecked or has_displaced_owner):
-            search = " --search-multiple-owners" if search_multiple_owners else ""
-            printer.line(
-                f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}"
-            )
-        if any(lost.line.id not in health.running_unread for lost in view.unreachable):
-            printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
-        reasons = _check_conditions(view, states, outages, printer, strict=strict) if sound else []
-        absences = list(_absences(view, states)) if strict else []
-        for text in absences:
-            printer.error(text)
-        comparison = await compare(view.nodes, {node.id: cluster.connection(node.id) for node in view.nodes})
-        differences = _check_settings(comparison, printer, strict=strict)
-        sound = sound and not outages and not any(each.fails_check for each in durable)
-        sound = sound and not any(each.command for each in migrations)
-        problems = [each.describe() for each in advice]
-        findings: list[Json] = [
-            {"cause": each.cause, "summary": each.summary, "advice": each.full_advice(view)}
-            for each in durable
-        ]
-        printer.document(
-            {
-                "sound": sound,
-                "problems": problems,
-                "outages": [each.describe() for each in outages],
-                "reasons": reasons,
-                "durable": findings,
-                "availability": list(warnings),
-                "differences": [each.describe() for each in differences],
-                **describe_health(health),
-                "nodes": describe(view),
-            }
-        )
+        facts = await cluster.read_despite_exits(lambda: _read_facts(cluster, search_multiple_owners))
+    view = cluster.view
+    states = facts.states
+    health = check(view, facts.key_counts)
+    print_summary(view, printer)
+    report(view, health, printer, owners=search_multiple_owners)
+    sound = health.sound and not (search_multiple_owners and health.multiple_owners)
+    migrations = [advise_on_migration(view, each) for each in facts.migrations]
+    advice = advise(view, health) + migrations
+    for each in advice:
+        printer.line(str(each))
+    outages = find_outages(view, states)
+    durable = _check_durability(view, states, printer)
+    warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, facts.zones)]
+    for text in warnings:
+        printer.warning(text)
+    is_waiting = any(each.is_outage for each in durable)
+    has_displaced_owner = any(line.ranges for line in view.displaced)
+    if not (sound or is_waiting or health.unchecked or has_displaced_owner):
+        search = " --search-multiple-owners" if search_multiple_owners else ""
+        printer.line(f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}")
+    if any(lost.line.id not in health.running_unread for lost in view.unreachable):
+        printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
+    reasons = _check_conditions(view, states, outages, printer, strict=strict) if sound else []
+    absences = list(_absences(view, states)) if strict else []
+    for text in absences:
+        printer.error(text)
+    differences = _check_settings(facts.settings, printer, strict=strict)
+    sound = sound and not outages and not any(each.fails_check for each in durable)
+    sound = sound and not any(each.command for each in migrations)
+    problems = [each.describe() for each in advice]
+    findings: list[Json] = [
+        {"cause": each.cause, "summary": each.summary, "advice": each.full_advice(view)} for each in durable
+    ]
+    printer.document(
+        {
+            "sound": sound,
+            "problems": problems,
+            "outages": [each.describe() for each in outages],
+            "reasons": reasons,
+            "durable": findings,
+            "availability": list(warnings),
+            "differences": [each.describe() for each in differences],
+            **describe_health(health),
+            "nodes": describe(view),
+        }
+    )
     fails_strict = strict and (absences or reasons or differences)
     return 0 if sound and not fails_strict else 1
+
+
+async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
+    states = await wait_for_service(cluster, GRACE_SECONDS if check(cluster.view).sound else 0)
+    links = {node.id: cluster.connection(node.id) for node in cluster.view.nodes}
+    return _Facts(
+        states=states,
+        key_counts=await count_everywhere(cluster, range(SLOT_COUNT)) if with_key_counts else None,
+        migrations=await running_migrations(cluster),
+        zones=await read_zones(list(links.values())),
+        settings=await compare(cluster.view.nodes, links),
+    )
 
 
 def _check_durability(view: Topology, states: States, printer: Printer) -> list[DurableProblem]:

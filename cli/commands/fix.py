@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
@@ -64,7 +65,7 @@ async def run_fix(
     becomes a replica once it learns of its successor. Treating it as a second owner would merge its stale
     data.
     """
-    async with open_cluster(seed, credentials) as cluster:
+    async with _open_for_repair(seed, credentials) as cluster:
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         if recovery.sentences and not dry_run:
             if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
@@ -118,11 +119,27 @@ async def run_fix(
     return 0 if health.sound and agreed and not (left or failures or outages) else 1
 
 
+@asynccontextmanager
+async def _open_for_repair(seed: Address, credentials: Credentials) -> AsyncIterator[Cluster]:
+    """Like `open_cluster`, but add advice to the error if a node is lost.
+
+    The repair does not go on without that node, whose keys the user has not agreed to give up.
+    """
+    async with open_cluster(seed, credentials) as cluster:
+        try:
+            yield cluster
+        except ConnectionLostError as lost:
+            advice = "The repair has stopped. Start that node or wait for its failover, then run this again."
+            raise ConnectionLostError(str(lost), [*lost.details, advice]) from lost
+
+
 async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Outage]:
     """Report the shards that do not serve despite a sound slot map. A repair gets time to take effect."""
     if not check(cluster.view).sound:
         return []
     states = await wait_for_service(cluster, _RECOVERY_TIMEOUT if has_acted else GRACE_SECONDS)
+    if not check(cluster.view).sound:
+        printer.error(f"A node has failed, or slots have moved meanwhile. See shoal check {cluster.seed}")
     outages = find_outages(cluster.view, states)
     for outage in outages:
         printer.error(str(outage))

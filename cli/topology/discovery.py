@@ -5,9 +5,10 @@ A database above 0 can live whole on one shard, the owner of its *home slot*.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from typing import TypeVar
 
 import trio
 
@@ -38,7 +39,10 @@ from shoal.cli.topology.views import (
 )
 from shoal.cluster.slots import SLOT_COUNT, home_slot
 
+Result = TypeVar("Result")
+
 _AGREEMENT_POLL = 0.05
+_MAX_REREADS = 3
 _SILENT_NODE_TIMEOUT = 1.0
 
 
@@ -69,9 +73,16 @@ class Cluster:
 
         Nodes that did not reply last time get a shorter timeout.
         """
-        for node_id in [node_id for node_id, link in self._connections.items() if not link.is_usable]:
+        broken = {node_id: link.address for node_id, link in self._connections.items() if not link.is_usable}
+        for node_id in broken:
             await self._drop(node_id)
-        first, seed = await self._read_seed()
+        try:
+            first, seed = await self._read_seed()
+        except ConnectionLostError:
+            # The seed's failure has cancelled any concurrent requests, which breaks their connections too.
+            if not await self._reconnect(broken):
+                raise
+            first, seed = await self._read_seed()
         self._connections[first.id] = seed
         others = [line for line in first.view if not line.is_myself and line.is_addressable]
         endpoints = Endpoints(seed.address, self._endpoint_type or EndpointType.IP)
@@ -83,6 +94,19 @@ class Cluster:
             tuple(answer for answer in answers if isinstance(answer, Unreachable)),
         )
         return self.view
+
+    async def read_despite_exits(self, read: Callable[[], Awaitable[Result]]) -> Result:
+        """Run `read`, which must change nothing. If it loses a node, reload the view and run it again.
+
+        The view then lists that node as unreachable. Raises ConnectionLostError if connections keep breaking.
+        """
+        for _ in range(_MAX_REREADS):
+            with suppress(ConnectionLostError):
+                result = await read()
+                if all(link.is_usable for link in self._connections.values()):
+                    return result
+            await self.load()
+        return await read()
 
     async def wait_for_agreement(self, timeout: float) -> bool:
         """Reload until all nodes report the same owners. Returns False after `timeout` seconds.
@@ -167,6 +191,20 @@ class Cluster:
                 await self._drop(node_id)
         assert lost is not None
         raise lost
+
+    async def _reconnect(self, addresses: Mapping[str, Address]) -> bool:
+        """Connect again to these nodes, by ID, except the seed. Return whether any of them answers."""
+
+        async def reconnect(node_id: str) -> bool:
+            try:
+                await self._read_at(node_id, addresses[node_id])
+            except CliError:
+                await self._drop(node_id)
+                return False
+            return True
+
+        others = [node_id for node_id, address in addresses.items() if address != self._pinned_seed]
+        return any(await for_each(others, reconnect))
 
     async def _read_first(self, address: Address, connected: Client | None) -> tuple[LiveNode, Client]:
         link = connected or await connect(address, self.credentials)

@@ -68,7 +68,7 @@ async def wait_for_service(cluster: Cluster, seconds: float) -> States:
     """Reload the cluster until it has no outage, or the time is up. Return the last states."""
     deadline = trio.current_time() + seconds
     while True:
-        states = await read_states(cluster)
+        states = await cluster.read_despite_exits(lambda: read_states(cluster))
         if not find_outages(cluster.view, states) or trio.current_time() >= deadline:
             return states
         await trio.sleep(_POLL_SECONDS)

@@ -1,0 +1,67 @@
+"""A node exits while the tool reads the cluster."""
+
+from itertools import count
+
+import pytest
+
+from shoal.cli.errors import ConnectionLostError
+from shoal.cli.network.client import Client
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.tool import run_tool
+
+
+def exits(monkeypatch, position):
+    """Yield a cluster and its doomed node, once for each request that the tool sends to that node.
+
+    The first node is the tool's seed. It lives until the tool has learned of the others.
+    """
+    call_many = Client.call_many
+
+    async def kill_and_call(client, commands, **options):
+        contacted.add(client.address.host)
+        if client.address.host == victim.host and len(contacted) > 1 and next(requests) == fatal_request:
+            victim.kill()
+        return await call_many(client, commands, **options)
+
+    monkeypatch.setattr(Client, "call_many", kill_and_call)
+    fatal_request = 0
+    while True:
+        cluster = Cluster(0, (0, 0, 0))
+        victim = cluster.nodes[position]
+        cluster.ask(victim, "SET", tag_of(victim.view.myself.slot_bits.bit_length() - 1), "value")
+        contacted = set()
+        requests = count()
+        yield cluster, victim
+        if victim.is_alive:
+            break
+        fatal_request += 1
+    assert fatal_request > 0
+
+
+@pytest.mark.parametrize(
+    ("command", "position"),
+    [("check --search-multiple-owners", 0), ("check --search-multiple-owners", 1), ("info", 1)],
+)
+def test_the_node_is_reported_as_unreachable(monkeypatch, command, position):
+    for cluster, victim in exits(monkeypatch, position):
+        status, document = run_tool(cluster, command)
+        unreachable = [text.partition(":")[0] for text in document["unreachable"]]
+        assert (status, unreachable) == ((0, []) if victim.is_alive else (1, [victim.host]))
+
+
+def test_why_finishes_its_report(monkeypatch):
+    for cluster, victim in exits(monkeypatch, 1):
+        status, document = run_tool(cluster, "why cluster")
+        assert status == any(victim.host in str(finding) for finding in document["findings"])
+
+
+def test_fix_fails_and_leaves_the_slots_to_the_node(monkeypatch):
+    for cluster, victim in exits(monkeypatch, 1):
+        victim_id = victim.id
+        try:
+            status, _ = run_tool(cluster, "fix", "--search-multiple-owners", "--yes")
+        except ConnectionLostError as error:
+            assert victim.host in str(error) and "run this again" in str(error.details)
+        else:
+            assert status == (0 if victim.is_alive else 1)
+        assert cluster.nodes[0].view.nodes[victim_id].owns_slots
