@@ -506,6 +506,7 @@ def _record_progress(context: MachineContext, event: ReplicationProgress) -> Non
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
+    data_age.check_caught_up(context)
     data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
     election.update_rank(context)
     manual_failover.on_progress(context)

@@ -192,6 +192,7 @@ def _on_ping(
     gossip.receive(context, sender, message)
     ownership.recognize_successor(context, sender, message.extensions.shard_id)
     ownership.inherit_slots(context, sender)
+    data_age.learn_catch_up_offset(context, sender, header)
     election.update_rank(context)
 
 

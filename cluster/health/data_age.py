@@ -11,7 +11,8 @@ The rule: only the time counts in which the shard had a working primary and the 
   and that its data files have what it has received. Without that, a restarted replica is outdated.
 - A replica that cannot save nodes.conf cannot take that back when its files fall behind. So it tells the
   others that it is not in sync.
-- A replica is outdated at once if its shard gets slots while it is not in sync. Their keys may be of any age.
+- A replica is outdated at once if its shard gets slots that its replication stream has not brought. Their
+  keys may be of any age. It stays so until it reaches an offset that its primary announced with those slots.
 - An outdated replica starts no election.
 - A replica cannot count the time in which it was down or cut off. So unless it was in sync a short while ago,
   it asks the voters to check. A primary serves only with a majority, so one of them has counted that time.
@@ -26,6 +27,7 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, MessageFlag
 from shoal.cluster.effects import Level
+from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import OUTDATED
 from shoal.cluster.state.view import Node
@@ -100,39 +102,54 @@ def receive_header(sender: Node, header: Header) -> None:
 
 
 def record_sync(context: Context) -> None:
-    """Reset this replica's time out of sync, because the primary link has carried data.
-
-    After a missed import, it stays outdated until it has the imported keys.
-    """
-    me = context.myself
-    me.missed_ms = 0
-    # The primary's offset is the smaller one if a new replication history has begun.
-    if context.offset >= min(context.missed_import_offset, me.shard_primary.replication_offset):
-        context.missed_import_offset = 0
-        me.is_outdated = False
+    """Reset this replica's time out of sync, because the primary link has carried data."""
+    context.myself.missed_ms = 0
+    if not context.may_lack_import:
+        context.myself.is_outdated = False
 
 
-def may_lack_import(context: Context, claimant: Node) -> bool:
-    """Whether this replica may lack the keys of slots that `claimant` has just won for its shard.
-
-    With a layout, a migration does not wait for a stalled replica, which may not have noticed its stall yet.
-    """
-    is_behind = context.offset < claimant.replication_offset
-    return not context.is_in_sync or (context.view.spec is not None and is_behind)
+# Missed imports
 
 
-def record_missed_import(context: Context, claimant: Node) -> None:
-    """Mark this replica outdated, because its shard got slots while it was out of sync.
+def record_missed_import(context: Context) -> None:
+    """Mark this node outdated, because its shard got slots that its replication stream has not brought.
 
     Voters refuse a replica that has not heard of an import. This one has, but only on the cluster bus.
     """
-    context.missed_import_offset = claimant.replication_offset
-    if not context.myself.is_outdated:
+    if not (context.myself.is_outdated or context.is_in_sync):
         context.log(
             Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."
         )
-        context.myself.is_outdated = True
+    context.may_lack_import = True
+    context.catch_up_offset = None
+    context.myself.is_outdated = True
+    save(context)
+
+
+def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> None:
+    """After a missed import, take the offset that this replica must reach from its primary's next ping."""
+    if not context.may_lack_import or sender is not context.myself.primary:
+        return
+    omitted = sender.slot_bits & ~context.view.unclaimed_bits & ~bitmap_to_bits(header.slots)
+    if header.replica_of is not None or omitted:
+        return  # the packet may be older than the import
+    # A later offset is smaller only if a new replication history has begun.
+    if context.catch_up_offset is None or header.replication_offset < context.catch_up_offset:
+        context.catch_up_offset = header.replication_offset
+    check_caught_up(context)
+
+
+def check_caught_up(context: Context) -> None:
+    """Let this replica take over again if it now has the keys of every import that it has missed."""
+    offset = context.catch_up_offset
+    if offset is not None and context.is_in_sync and context.offset >= offset:
+        context.may_lack_import = False
+        context.catch_up_offset = None
+        context.myself.is_outdated = False
         save(context)
+
+
+# The data files
 
 
 def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> None:

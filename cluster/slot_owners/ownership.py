@@ -163,11 +163,11 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     me = context.myself
     shard_primary = me.shard_primary
     lost = shard_primary.slot_bits & won
-    if me.is_replica and claimant.is_in_shard_of(me) and data_age.may_lack_import(context, claimant):
+    if claimant.is_in_shard_of(me):
         # Our shard may have imported slots whose keys we lack. We must not take over until we have synced.
         never_left = handoffs.recorded_slots(context.view, *YIELDING)
         if handoffs.unannounced(context.view, won & ~never_left):
-            data_age.record_missed_import(context, claimant)
+            data_age.record_missed_import(context)
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     if _may_save_release_later(context, claimant, won):
         needs_fsync = False
@@ -464,6 +464,8 @@ def become_primary(context: Context) -> None:
     context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None
+    context.may_lack_import = False
+    context.catch_up_offset = None
     context.emit(BecomePrimary())
     context.changed(announce=True)
     context.persist(fsync=True)

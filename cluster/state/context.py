@@ -157,8 +157,10 @@ class Context:
         """When the primary link last carried data. None if this node has not synced as a replica."""
         self.has_current_files = True
         """Whether a restart would bring back the dataset."""
-        self.missed_import_offset = 0
-        """The offset at which this replica has the keys of an import that it has missed, or 0."""
+        self.may_lack_import = view.myself.is_replica and view.myself.is_outdated
+        """Whether this replica may lack imported keys. nodes.conf does not say why a replica is outdated."""
+        self.catch_up_offset: int | None = None
+        """With `may_lack_import`: the offset at which it has those keys, once its primary has told it."""
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
 

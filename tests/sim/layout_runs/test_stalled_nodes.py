@@ -4,13 +4,11 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.handoffs import recorded_slots
-from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_records import Stage
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes import gray_faults
-from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import BUS_PORT, PORT
 
 TIMEOUT_MS = 3000
@@ -203,33 +201,3 @@ def test_retries_do_not_run_while_confirmations_stall():
     repair()
     fleet.run(500)
     assert patient.replies == [2]
-
-
-@pytest.mark.parametrize(("durable", "is_catching_up"), [(1, False), (0, False), (0, True)])
-def test_a_stalled_replica_that_has_missed_an_import_is_not_elected(durable, is_catching_up):
-    fleet, primary, replica = start("3 1", durable=durable)
-    (spare,) = spares(fleet)
-    slot = SLOT_COUNT - 1
-    source = fleet.owner_of(slot)
-    fleet.ask(source, "SET", tag_of(slot), "old")
-    fleet.network.send_buffer_bytes = 20_000  # catching up takes many round trips
-    repair = gray_faults.break_link(primary, replica, PORT)
-    fleet.connect(primary).send(*[("SET", KEY, "x" * 10_000)] * 50)
-    fleet.run(2 * TIMEOUT_MS)
-    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", primary.id)
-    fleet.run_until(lambda: not len(source.server.keyspace), "the source has deleted the key")
-    if is_catching_up:
-        progress = replica.server.replication.progress
-        stalled_at = progress().offset
-        repair()
-        fleet.run_until(lambda: progress().offset > stalled_at, "some input arrives", every_ms=1)
-        repair = gray_faults.break_link(primary, replica, PORT)
-        assert len(replica.server.keyspace) < len(primary.server.keyspace)
-    for node in (primary, spare):
-        node.kill(loses_power=True)
-    fleet.run(3 * TIMEOUT_MS)
-    repair()
-    for node in (primary, spare):
-        node.start()
-    fleet.settle()
-    assert fleet.ask(fleet.owner_of(slot), "GET", tag_of(slot)) == "old"

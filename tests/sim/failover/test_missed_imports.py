@@ -1,0 +1,130 @@
+"""A replica that lacks the keys of an imported slot is not elected, however it has heard of that slot."""
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from shoal.cluster.slots import SLOT_COUNT
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
+from tests.sim.nodes import gray_faults
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT, PORT
+
+TIMEOUT_MS = 3000
+SLOT = SLOT_COUNT - 1
+
+
+class Shard:
+    """A shard that imports a slot with an old key, while its replica is far behind."""
+
+    def __init__(self, *, has_layout=True, appendonly=True, **directives):
+        directives |= {"appendonly": appendonly, "cluster_node_timeout": TIMEOUT_MS}
+        if has_layout:
+            self.cluster = Fleet(0, 7, Layout(3, 1), **directives).settle()
+        else:
+            self.cluster = Cluster(0, (1, 0, 0), **directives)
+        self.primary = self.cluster.owner_of(0)
+        self.replica = replica_of(self.cluster, self.primary)
+        self.others = [self.primary, *spares(self.cluster)]
+        self.cluster.ask(self.cluster.owner_of(SLOT), "SET", tag_of(SLOT), "old")
+        self.cluster.ask(self.primary, "SET", KEY, "first")
+        self.cluster.run(100)
+        self.cluster.network.send_buffer_bytes = 20_000  # catching up takes many round trips
+
+    def break_link(self):
+        return gray_faults.break_link(self.primary, self.replica, PORT)
+
+    def import_slot(self):
+        cluster = self.cluster
+        source = cluster.owner_of(SLOT)
+        cluster.connect(self.primary).send(*[("SET", KEY, "x" * 10_000)] * 50)
+        cluster.run(2 * TIMEOUT_MS)
+        cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", self.primary.id)
+        cluster.run_until(lambda: not len(source.server.keyspace), "the source has deleted the key")
+
+    def wait_until_replica_hears(self):
+        self.cluster.run_until(
+            lambda: self.replica.view.slot_owner[SLOT].id == self.primary.id, "the replica hears of the slot"
+        )
+
+    def stop_replica(self):
+        self.cluster.connect(self.replica).send(("SHUTDOWN", "SAVE"))
+        self.cluster.run_until(lambda: self.replica not in self.cluster.alive, "the replica exits")
+
+    def catch_up_in_part(self):
+        progress = self.replica.server.replication.progress
+        stalled_at = progress().offset
+        self.cluster.run_until(lambda: progress().offset > stalled_at + 1000, "input arrives", every_ms=1)
+        self.break_link()
+        assert len(self.replica.server.keyspace) < len(self.primary.server.keyspace)
+
+    def value_after_outage_of_the_others(self):
+        cluster = self.cluster
+        for node in self.others:
+            node.kill(loses_power=True)
+        cluster.run(4 * TIMEOUT_MS)
+        cluster.network.heal()
+        for node in self.others:
+            node.start()
+        cluster.run_until(cluster.is_settled, "the cluster settles")
+        return cluster.ask(cluster.owner_of(SLOT), "GET", tag_of(SLOT))
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+def test_a_stalled_replica_is_not_elected(durable):
+    shard = Shard(cluster_durable_replicas=durable)
+    shard.break_link()
+    shard.import_slot()
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_replica_that_is_catching_up_is_not_elected():
+    shard = Shard()
+    repair = shard.break_link()
+    shard.import_slot()
+    repair()
+    shard.catch_up_in_part()
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def restarted_behind_an_import():
+    """Return a shard whose replica has just started from a snapshot, so that it can resync partially."""
+    shard = Shard(has_layout=False, appendonly=False)
+    shard.stop_replica()
+    shard.import_slot()
+    shard.cluster.ask(shard.primary, "SAVE")
+    shard.replica.start()
+    return shard
+
+
+def test_a_replica_that_restarts_after_it_has_heard_of_the_slot_is_not_elected():
+    shard = restarted_behind_an_import()
+    repair = shard.break_link()
+    shard.wait_until_replica_hears()
+    repair()
+    shard.catch_up_in_part()
+    shard.stop_replica()
+    shard.cluster.network.heal()
+    shard.replica.start()
+    shard.catch_up_in_part()
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_replica_that_hears_of_the_slot_only_while_it_catches_up_is_not_elected():
+    shard = restarted_behind_an_import()
+    network = shard.cluster.network
+    cut = network.cut([shard.replica.host], [node.host for node in shard.cluster.nodes], BUS_PORT)
+    shard.catch_up_in_part()
+    network.heal(cut)
+    shard.wait_until_replica_hears()
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_replica_that_has_caught_up_is_elected():
+    shard = restarted_behind_an_import()
+    cluster = shard.cluster
+    cluster.run_until(lambda: len(shard.replica.server.keyspace) == 2, "the replica has the key")
+    cluster.run(200)
+    shard.primary.kill()
+    cluster.run(4 * TIMEOUT_MS)
+    assert cluster.ask(shard.replica, "GET", tag_of(SLOT)) == "old"
