@@ -1,6 +1,7 @@
 """The choice of a primary's successor, and whether enough nodes are up to elect one.
 
 Elections, resignations, SENTINEL FAILOVER and SHUTDOWN FAILOVER all rank replicas with `_sort_key`.
+Disaster recovery uses only its first criterion, the offset (see `best_without_election`).
 A *report* is what a node tells its peers about itself, such as its health and its `replica-priority`.
 """
 
@@ -59,12 +60,26 @@ def own_rank(context: Context, siblings: list[Node]) -> int:
     have_all_reported = all(reports.of(context, node) is not None for node in siblings)
 
     def key(node: Node) -> tuple[tuple[int, int, int], str]:
-        offset = context.reported_offset if node.is_myself else node.replication_offset
         report = reports.of(context, node) if have_all_reported else None
-        return _sort_key(offset, report, is_forced=True), node.id
+        return _sort_key(_offset_on_bus(context, node), report, is_forced=True), node.id
 
     own_key = key(context.myself)
     return sum(key(node) < own_key for node in siblings)
+
+
+def best_without_election(context: Context, replicas: list[Node]) -> Node | None:
+    """Return the replica with the most data, to take over in a disaster recovery.
+
+    No vote settles a disagreement here: if two replicas chose differently, both would take over, or neither.
+    So health reports do not count, since a node may lack some. And the greater ID breaks a tie, as it does on
+    nodes of Shoal 0.4.
+    """
+    return max(replicas, key=lambda node: (_offset_on_bus(context, node), node.id), default=None)
+
+
+def _offset_on_bus(context: Context, node: Node) -> int:
+    """Return the offset in a node's headers, so that all nodes compare the same numbers."""
+    return context.reported_offset if node.is_myself else node.replication_offset
 
 
 # Quorums

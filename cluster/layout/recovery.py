@@ -24,6 +24,7 @@ from hashlib import sha256
 from itertools import islice
 
 from shoal.cluster.effects import Level
+from shoal.cluster.failover import successors
 from shoal.cluster.layout import discovery, health, observer, statuses
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.hello import Phase
@@ -112,7 +113,8 @@ def next_step(context: LayoutContext, spec: Spec, known: Statuses) -> Step | Non
         return None
     orphans = [node for node in known if node.primary is not None and node.primary not in known]
     if orphans:  # `may_lead` is false with `cluster-replica-no-failover`
-        return _plan_promotion(context, [node for node in orphans if known[node].may_lead])
+        best = successors.best_without_election(context, [node for node in orphans if known[node].may_lead])
+        return Step(Action.TAKE_OVER, best.id, best.shard_primary.id) if best else None
     if any(node.shard_primary.is_replica for node in known):
         return None  # a replica without a real primary may have the keys of the unassigned slots
     if _counts_on_absent_nodes(context, known):
@@ -139,20 +141,6 @@ def _counts_on_absent_nodes(context: LayoutContext, known: Statuses) -> bool:
         return True
     expected_ids = view.nodes.keys() | (view.voters.ids - view.forgotten_voters)
     return not expected_ids <= {node.id for node in known}
-
-
-def _plan_promotion(context: LayoutContext, orphans: Collection[Node]) -> Step | None:
-    """Of the replicas whose primary is absent, promote the one with the greatest replication offset.
-
-    This node counts with the offset that it reports on the bus, so that all nodes compare the same numbers.
-    """
-
-    def rank(node: Node) -> tuple[int, str]:
-        offset = context.reported_offset if node.is_myself else node.replication_offset
-        return offset, node.id
-
-    best = max(orphans, key=rank, default=None)
-    return Step(Action.TAKE_OVER, best.id, best.shard_primary.id) if best else None
 
 
 def _plan_claim(context: LayoutContext, inventory: Inventory, unassigned: int) -> Step | None:
