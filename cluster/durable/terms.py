@@ -165,6 +165,7 @@ def advance(context: SlotContext, state: TermState) -> None:
         state.waiting_since_ms = 0
         state.force_at_ms = 0
         state.obstacle = ""
+    assert state.won in (None, context.view.promised_term), "a later promise ends the term that we hold"
     state.leading = state.won if me.is_primary and not _doubts_files(context, state) else None
     state.awaits_leader &= state.leading is None
     if context.view.spec is not None and _needs_record(context, state):
@@ -505,7 +506,7 @@ def _may_be_replaced(context: Context, state: TermState) -> bool:
 def _propose(context: Context, state: TermState) -> None:
     """Propose a term above all known ones, and promise it ourselves."""
     state.proposed = Term(_greatest_term(context, state).number + 1, context.myself.id)
-    assert state.proposed > context.view.promised_term
+    assert state.proposed > context.view.promised_term, "a proposal outbids our own promise"
     _promise(context, state, state.proposed)
 
 

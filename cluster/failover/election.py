@@ -370,6 +370,7 @@ def _won_epoch(context: Context, primary: Node) -> int:
 
 
 def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
+    assert epoch <= context.view.last_vote_epoch, "a winner cannot vote for another node in its epoch"
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
@@ -390,6 +391,7 @@ def replace_primary(context: FailoverContext, primary: Node) -> None:
     The `Promotion` lets us later take the slots that the old primary has imported without our knowledge. It
     lists the nodes of other shards, whose slots we must never take that way.
     """
+    assert primary is context.myself.primary, "a replica replaces only its own primary"
     context.election = Election()
     outsiders = frozenset(
         node

@@ -60,6 +60,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         _correct_epoch(context, sender, header)
         return
+    assert header.current_epoch == view.current_epoch, "we have adopted a later epoch, and denied an earlier"
     view.last_vote_epoch = view.current_epoch
     if sender.primary is not None:
         sender.primary.voted_about_ms = context.now_ms

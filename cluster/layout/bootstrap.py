@@ -61,6 +61,7 @@ def receive(context: LayoutContext, peer: Peer) -> None:
 
 def _save_promises(context: LayoutContext, promises: Promises) -> None:
     """Save our promises before any hello shows them, and withdraw our own proposal."""
+    assert promises.ballot >= context.view.promises.ballot, "a promise is never taken back"
     context.view.promises = promises
     context.discovery.proposal = None
     context.persist(fsync=True)
@@ -182,7 +183,8 @@ def _missing_starters(context: LayoutContext, candidates: Candidates) -> Iterato
     for plan in _open_plans(candidates):
         for node in plan.starters:
             if node.id not in candidates and node.address not in replying:
-                yield f"node {node.id} at {node.ip} port {node.port} is gone, and may have founded a cluster"
+                name = f"node {node.id} at {node.ip} port {node.port}"
+                yield f"{name} is gone, and may have bootstrapped a cluster"
 
 
 def _data_nodes(candidates: Candidates) -> list[Peer]:

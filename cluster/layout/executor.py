@@ -37,11 +37,14 @@ def _apply(context: LayoutContext, step: Step) -> None:
     A shard that "counts as new" is drained first, or else filled to an even share. TAKE_OVER, FORGET_FAILED
     and CLAIM are disaster recovery, and can lose data.
     """
+    assert step.actor in ("", context.myself.id), "only its actor applies a step"
     other = context.view.nodes.get(step.other, context.myself)
     match step.action:
         case Action.REPLICATE:
+            assert not context.myself.owns_slots, "the full sync would delete the keys of our slots"
             ownership.become_replica(context, other)
         case Action.RELEASE:
+            assert not context.myself.owns_slots, "a primary hands over before it is released"
             ownership.leave_shard(context)
         case Action.HAND_OVER | Action.SPREAD:
             manual_failover.ask_to_take_over(context, other)

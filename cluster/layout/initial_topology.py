@@ -63,6 +63,7 @@ def install(context: LayoutContext, plan: BootstrapPlan) -> None:
     """
     view = context.view
     shard_count = plan.layout.shards
+    assert view.spec is None, "a node that has chosen a cluster bootstraps no other"
     assert context.myself.id in plan.ids, "the other candidates join as spares"
     context.persist(fsync=True)  # first, so that the effects below wait for the save
     view.spec = Spec(plan.ballot, plan.cluster_id, plan.layout)
@@ -78,7 +79,7 @@ def install(context: LayoutContext, plan: BootstrapPlan) -> None:
     view.record = Record(ballot=plan.ballot, keepers=VoterList(plan.ballot, 0, (view.voter_ids,)))
     context.awaits_majority = bool(context.myself.replicas)  # we may be so late that one has replaced us
     context.log(Level.NOTICE, f"Bootstrapped cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
-    context.record_own(Kind.MEMBER, f"is a founder of cluster {plan.cluster_id}")
+    context.record_own(Kind.MEMBER, f"took part in the bootstrap of cluster {plan.cluster_id}")
     context.announcement = Announcement()  # the plan has introduced its nodes to each other already
     context.changed(announce=True)
 

@@ -182,6 +182,7 @@ def forget_failed_nodes(context: LayoutContext) -> None:
 
 def claim(context: LayoutContext, slots: int) -> None:
     """Take slots whose keys are lost, under a new epoch that beats their former owner if it returns."""
+    assert not slots & context.view.assigned_bits, "recovery takes no slot from a known owner"
     epochs.observe(context, context.view.record.epoch)
     epochs.set_own(context, epochs.next_epoch(context))
     context.view.assign(slots, context.myself)

@@ -157,6 +157,7 @@ def _save_directives(context: LayoutContext, layouts: tuple[Layout, ...]) -> Non
 def _adopt(context: LayoutContext, spec: Spec) -> None:
     """Save a newer spec, and pass it on."""
     view = context.view
+    assert view.spec is None or spec.rank >= view.spec.rank, "a last-writer-wins register never goes back"
     if view.spec is None or view.spec.layout != spec.layout:
         context.log(Level.NOTICE, f"cluster-layout {spec.layout} is in force.")
     view.spec = spec
@@ -191,7 +192,7 @@ def receive(context: LayoutContext, sender: Node, notice: SpecNotice, kind: int,
 def _announce(context: LayoutContext) -> None:
     """Send our spec to the peers that have another one, or may have forgotten us."""
     view = context.view
-    assert view.spec is not None
+    assert view.spec is not None, "only a self-managing cluster has one to announce"
     kind = REJOIN_REQUEST if context.controller.is_rejoining else QUESTION
     for node in view.others():
         may_have_forgotten_us = node.inbound_link not in view.links

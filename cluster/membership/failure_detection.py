@@ -185,6 +185,7 @@ def receive_fail(context: Context, sender: Node, node_id: str) -> None:
 
 
 def _mark_failed(context: Context, node: Node) -> None:
+    assert not node.is_myself, "only its peers mark a node FAIL"
     context.view.set_failure(node, fail=True)
     node.failed_at_ms = context.now_ms
     context.changed()

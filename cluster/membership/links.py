@@ -54,6 +54,7 @@ def _may_dial(context: Context, node: Node) -> bool:
 
 def connect(context: Context, node: Node) -> None:
     """Open a link. The node timeout runs from now, because the attempt may hang for minutes."""
+    assert node.link is None, "there is one outbound link to each node"
     if not node.ping_sent_ms and not node.handshake:
         node.ping_sent_ms = context.now_ms
     node.dialed_ms = context.now_ms
@@ -220,6 +221,7 @@ def expire_handshakes(context: Context) -> None:
 
 def complete_handshake(context: Context, node: Node, header: Header) -> bool:
     """Give `node` the id in its reply. Return False if we already know a node with that id."""
+    assert node.handshake, "a member never changes its ID"
     known = context.view.nodes.get(header.sender)
     port, _ = ports_of(context, node)
     if known is not None:

@@ -162,6 +162,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     """
     me = context.myself
     shard_primary = me.shard_primary
+    assert claimant is not me, "this node takes slots only by its own decision"
     lost = shard_primary.slot_bits & won
     if claimant.is_in_shard_of(me):
         # Our shard may have imported slots whose keys we lack. We must not take over until we have synced.
@@ -459,6 +460,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
 
 def become_primary(context: Context) -> None:
     """Stop replicating. The caller assigns the slots and the epoch."""
+    assert context.myself.is_replica, "only a replica is promoted"
     context.view.make_primary(context.myself)
     context.view.awaits_copy = False
     context.yields_until_ms = 0

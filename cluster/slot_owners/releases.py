@@ -22,6 +22,7 @@ from shoal.cluster.state.view import Node, Release
 
 def begin(context: Context, slot: int, target: Node) -> None:
     """Start to release a slot, by asking the target for its claim."""
+    assert context.view.migrating.get(slot) is target, "ASK must lead clients to the target meanwhile"
     release = context.view.releases[slot] = Release(target, context.now_ms + handshake_timeout_ms(context))
     _ping_target(context, release)
 

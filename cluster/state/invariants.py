@@ -1,4 +1,8 @@
-"""The invariants of a cluster view. Tests and the simulator check them."""
+"""The invariants of a cluster view. Tests and the simulator check them.
+
+A running node does not: they take a scan, and an edited nodes.conf or a faulty peer can break some. The rules
+themselves assert only what no input can violate.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,14 @@ from shoal.cluster.state.view import ClusterView, Node
 
 def check(view: ClusterView) -> list[str]:
     """Return a description of each violated invariant."""
-    return [*_members(view), *_roles(view), *_slots(view), *_epochs(view)]
+    return [
+        *_members(view),
+        *_roles(view),
+        *_slots(view),
+        *_epochs(view),
+        *_ballots(view),
+        *_migrations(view),
+    ]
 
 
 def _members(view: ClusterView) -> Iterator[str]:
@@ -28,15 +39,30 @@ def _members(view: ClusterView) -> Iterator[str]:
             yield f"node {node.id} is filed under {node_id}"
         if node.pfail and node.fail:
             yield f"node {node.id} is both PFAIL and FAIL"
+        if node.is_early and not node.is_failing:
+            yield f"node {node.id} has the flag of a fast failover, but is not failing"
+        if node.link is not None and node.link.node is not node:
+            yield f"the link to node {node.id} belongs to another"
         if node.link is not None and view.links.get(node.link.id) is not node.link:
             yield f"the link to node {node.id} is not among the links"
+    members = {node for node in view.nodes.values() if not node.handshake}
+    if view.cached_roster is not None and set(view.cached_roster.members) != members:
+        yield "the roster is stale"
     for link in view.links.values():
         if link.node is not None and view.nodes.get(link.node.id) is not link.node:
             yield f"link {link.id} belongs to a forgotten node"
 
 
 def _roles(view: ClusterView) -> Iterator[str]:
+    if view.myself.is_primary == view.myself.is_replica:
+        yield "myself has not exactly one role"
+    if view.awaiting_failover and not view.refuses_psync:
+        yield "I wait for a replica to take over, but would let it copy my data"
     for node in view.nodes.values():
+        if node.primary is node:
+            yield f"node {node.id} follows itself"
+        if node.primary is not None and view.nodes.get(node.primary.id) is not node.primary:
+            yield f"node {node.id} follows a forgotten node"
         if node.is_primary and (node.is_replica or node.primary is not None):
             yield f"primary {node.id} is also a replica"
         if node.primary is not None and node not in node.primary.replicas:
@@ -83,3 +109,24 @@ def _epochs(view: ClusterView) -> Iterator[str]:
         yield f"config epoch {greatest} is beyond the current epoch {view.current_epoch}"
     if view.last_vote_epoch > view.current_epoch:
         yield f"voted in epoch {view.last_vote_epoch}, beyond the current epoch {view.current_epoch}"
+
+
+def _ballots(view: ClusterView) -> Iterator[str]:
+    if view.voters.ballot > view.ballot:
+        yield "the voters were written under a ballot beyond the greatest known one"
+    if view.record.keepers.ballot > view.record.ballot:
+        yield "the keepers were written under a ballot beyond the greatest known one"
+
+
+def _migrations(view: ClusterView) -> Iterator[str]:
+    for peer in {*view.migrating.values(), *view.importing.values()}:
+        if view.nodes.get(peer.id) is not peer:
+            yield "a slot is open towards a forgotten node"
+    for handoff in view.handoffs.values():
+        if handoff.epoch > view.current_epoch:
+            yield f"handoff {handoff.name} is beyond the current epoch, so a new epoch may not outrank it"
+    seen = 0
+    for move in view.record.moves:
+        if move.slots & seen:
+            yield "a slot has two latest migrations"
+        seen |= move.slots

@@ -414,6 +414,7 @@ class ClusterView(Variables):
 
     def set_failure(self, node: Node, *, pfail: bool = False, fail: bool = False) -> None:
         """Set both failure flags of `node`."""
+        assert not (pfail and fail), "FAIL replaces PFAIL"
         if node.is_failing:
             self.failing.remove(node)
         node.pfail = pfail
@@ -548,6 +549,7 @@ class ClusterView(Variables):
 
     def remove(self, node: Node) -> None:
         """Remove `node` with its slots and its failure reports. The caller closes its links."""
+        assert node is not self.myself, "a node never forgets itself"
         self.unassign(node.slot_bits)
         del self.nodes[node.id]
         self.cached_roster = None

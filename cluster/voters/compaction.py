@@ -73,6 +73,7 @@ def _raise_floor(context: VotersContext) -> None:
         lowest = min(lowest, node.watermark)
     # The floor stays below the current epoch, in which a Valkey target may claim slots.
     floor = floor_at(lowest.epoch - 1)
+    assert floor.epoch < view.current_epoch, "the floor must fence no future migration"
     replaced = sum(move.epoch < floor.epoch for move in view.record.moves)
     if replaced > MAX_MOVES // 2:
         keepers.add(context, Record(moves=(floor,)), fsync=False)

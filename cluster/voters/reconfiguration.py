@@ -146,6 +146,7 @@ def next_step(
             return None
         change.own_ballot = Ballot(ballot.number + 1, context.myself.id)
         return change.own_ballot, voters
+    assert ballot.node == context.myself.id, "only the owner of a ballot writes lists under it"
     if voters.ballot != ballot:
         return (ballot, VoterList(ballot, 0, voters.groups)) if is_confirmed(None) else None
     following = VoterList(ballot, voters.step + 1, _next_groups(voters, wanted))

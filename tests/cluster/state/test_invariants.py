@@ -1,11 +1,15 @@
-"""The check of a view notices a single slot that is routed wrongly."""
+"""The check of a view notices a single slot that is routed wrongly, and parts that contradict each other."""
 
 from __future__ import annotations
 
 import pytest
 
+from shoal.cluster.state.handoff_records import Handoff, Stage
 from shoal.cluster.state.invariants import check
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.markers import Term
+from shoal.cluster.state.record import Move, Record
+from shoal.cluster.state.view import ClusterView, Node, Roster
+from shoal.cluster.state.voter_list import VoterList
 
 
 @pytest.mark.parametrize(
@@ -23,3 +27,20 @@ def test_a_wrong_route_is_found(slot: int, owner: str | None, problem: str) -> N
     assert check(view) == []
     view.slot_owner[slot] = None if owner is None else view.nodes.get(owner, Node(owner, created_ms=1))
     assert check(view) == [problem]
+
+
+@pytest.mark.parametrize(
+    ("parts", "problem"),
+    [
+        ({"awaiting_failover": True}, "would let it copy my data"),
+        ({"cached_roster": Roster((), 0)}, "the roster is stale"),
+        ({"voters": VoterList(Term(1, "a"))}, "the voters were written"),
+        ({"record": Record(keepers=VoterList(Term(1, "a")))}, "the keepers were written"),
+        ({"record": Record(moves=(Move(2, 0, "", 0b11), Move(1, 0, "", 0b1)))}, "two latest migrations"),
+        ({"importing": {0: Node("b")}, "importing_bits": 1}, "open towards a forgotten node"),
+        ({"handoffs": {"h": Handoff("h", Stage.LEAVING, 1, "b", "", epoch=1)}}, "beyond the current epoch"),
+    ],
+)
+def test_a_contradiction_is_found(parts: dict, problem: str) -> None:
+    (found,) = check(ClusterView(Node("a", is_myself=True, is_primary=True), **parts))
+    assert problem in found

@@ -96,7 +96,7 @@ def a_rollout_waits_for_each_copy(deployment: Deployment) -> None:
 def new_pods_found_nothing_while_the_members_have_no_address(deployment: Deployment) -> None:
     def all_miss_a_member() -> bool:
         states = deployment.states().values()
-        assert not any(each["cluster_id"] for each in states), "the new pods have founded a second cluster"
+        assert not any(each["cluster_id"] for each in states), "the new pods bootstrapped a second cluster"
         return sum(".shoal-nodes" in each["cluster_founding_obstacle"] for each in states) == 6
 
     deployment.kubelet.pending = set(deployment.addresses())

@@ -177,5 +177,5 @@ class Trial:
     def _misses_a_founder(self) -> bool:
         """One that has lost both its volume and its address cannot be told from one that is cut off."""
         obstacles = (node.cluster.machine.bootstrap_obstacle for node in self.fleet.nodes)
-        is_claimed = all("may have founded a cluster" in obstacle for obstacle in obstacles)
+        is_claimed = all("may have bootstrapped a cluster" in obstacle for obstacle in obstacles)
         return is_claimed and self.counts["lost volumes"] > 0
