@@ -133,7 +133,7 @@ def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
     if cluster.alive and cluster.formed and first != cluster.plain_port:
         raise CliError(
             f"the cluster is running with plain ports from {cluster.plain_port}; "
-            f"to change them, first run shoal down --dir {cluster.directory}"
+            f"to change them, first run shoal down --dir {shlex.quote(cluster.directory)}"
         )
     return replace(cluster, plain_port=first)
 
@@ -238,7 +238,7 @@ def require_in_effect(request: UpRequest, cluster: LocalCluster, command: Server
     if has_other_directives or has_other_timeout or has_other_host or has_other_program:
         raise CliError(
             f"the {cluster.kind} is running with other directives, another --host or another --server; "
-            f"to change them, first run shoal down --dir {cluster.directory}"
+            f"to change them, first run shoal down --dir {shlex.quote(cluster.directory)}"
         )
 
 
