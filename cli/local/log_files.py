@@ -78,8 +78,15 @@ class LogFile:
 def files_of(directory: Path, cluster: LocalCluster, port: int) -> list[LogFile]:
     """A node's log, and its output, which explains an exit before the log was open."""
     node_dir = node_directory(directory, port)
-    log = values_of(cluster.directives).get("logfile", LOG_FILE)
-    return [LogFile(port, node_dir / name) for name in (log, OUTPUT_FILE) if name]
+    return [LogFile(port, log_path(node_dir, cluster)), LogFile(port, node_dir / OUTPUT_FILE)]
+
+
+def log_path(node_dir: Path, cluster: LocalCluster) -> Path:
+    """Return where a node logs. That is no regular file if the user's `logfile` is empty or a device."""
+    values = values_of(cluster.directives)
+    if "logfile" not in values:
+        return node_dir / LOG_FILE
+    return node_dir / values.get("dir", "") / values["logfile"]
 
 
 def merged(files: Iterable[LogFile], last: int | None = None) -> list[LogLine]:

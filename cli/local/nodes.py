@@ -25,7 +25,6 @@ from shoal.cli.local.state import (
     LOG_FILE,
     SETTINGS_FILE,
     LocalCluster,
-    is_saving,
     locked,
     log_tail,
     node_directory,
@@ -33,7 +32,7 @@ from shoal.cli.local.state import (
     writing_to,
 )
 from shoal.cli.local.storage import Storage, plan_switch, start_directives
-from shoal.cli.local.unsaved import explain_unsaved, find_unsaved
+from shoal.cli.local.unsaved import explain_unsaved, find_unsaved, is_any_node_saving
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 from shoal.cli.supervisor.processes import Child, Launch, spawn
 from shoal.cli.tasks import POLL_SECONDS, until
@@ -218,8 +217,8 @@ async def until_stopped(directory: Path, have_exited: Callable[[], bool]) -> Non
         with trio.move_on_after(STOP_TIMEOUT):
             await until(have_exited)
             return
-        if not is_saving(directory, SAVE_STALLED_SECONDS):
+        if not is_any_node_saving(directory, SAVE_STALLED_SECONDS):
             with trio.move_on_after(EXIT_SECONDS):
                 await until(have_exited)
-            if not is_saving(directory, SAVE_STALLED_SECONDS):
+            if not is_any_node_saving(directory, SAVE_STALLED_SECONDS):
                 return

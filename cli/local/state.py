@@ -295,15 +295,13 @@ def read_log(node_dir: Path) -> str:
     return "".join(_read_files(node_dir, OUTPUT_FILE, LOG_FILE))
 
 
-def log_tail(node_dir: Path, lines: int = 15) -> list[str]:
+def log_tail(node_dir: Path, lines: int = 15, log: Path | str = LOG_FILE) -> list[str]:
     """The end of the log, and then that of the output. The log may be that of an earlier start."""
-    return [
-        line for text in _read_files(node_dir, LOG_FILE, OUTPUT_FILE) for line in text.splitlines()[-lines:]
-    ]
+    return [line for text in _read_files(node_dir, log, OUTPUT_FILE) for line in text.splitlines()[-lines:]]
 
 
-def _read_files(node_dir: Path, *names: str) -> list[str]:
-    return [(node_dir / name).read_text(errors="replace") for name in names if (node_dir / name).exists()]
+def _read_files(node_dir: Path, *names: Path | str) -> list[str]:
+    return [(node_dir / name).read_text(errors="replace") for name in names if (node_dir / name).is_file()]
 
 
 def require_state(directory: Path) -> LocalCluster:

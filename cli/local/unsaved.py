@@ -8,7 +8,17 @@ from pathlib import Path
 from shlex import quote
 
 from shoal.cli.errors import CliError
-from shoal.cli.local.state import LocalCluster, load_state, log_tail, node_directory, was_renamed
+from shoal.cli.local.log_files import log_path
+from shoal.cli.local.state import (
+    LOG_FILE,
+    LocalCluster,
+    is_saving,
+    load_state,
+    log_tail,
+    node_directory,
+    require_state,
+    was_renamed,
+)
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.support.processes import ProcessIdentity
@@ -40,6 +50,20 @@ def require_aofs_in_use(directory: Path, cluster: LocalCluster, ports: Sequence[
                 )
 
 
+def is_any_node_saving(directory: Path, within_seconds: float) -> bool:
+    """Whether a node has recently written to a new snapshot or AOF, wherever its `dir` directive points."""
+    if is_saving(directory, within_seconds):
+        return True
+    cluster = load_state(directory)
+    if cluster is None:
+        return False
+    for port in cluster.ports:
+        storage = Storage.of(node_directory(directory, port), cluster.directives, cluster.include_folder)
+        if is_saving(storage.snapshot.parent, within_seconds):
+            return True
+    return False
+
+
 def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
     """The nodes that refused to exit. On a full disk or in a renamed folder, they may not even log that."""
     cluster = load_state(directory)
@@ -50,15 +74,15 @@ def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[in
         port: cluster.process_of(port)
         for port, node_dir in node_dirs.items()
         if cluster.process_of(port) in hanging and node_dir.exists()
-        if has_refused_to_exit(node_dir)
+        if has_refused_to_exit(node_dir, log_path(node_dir, cluster))
         or shutil.disk_usage(node_dir).free < _FULL_BYTES
         or was_renamed(directory)
     }
 
 
-def has_refused_to_exit(node_dir: Path) -> bool:
+def has_refused_to_exit(node_dir: Path, log: Path | str = LOG_FILE) -> bool:
     """Whether the node has logged a refusal since its start. Its retries may have added many lines since."""
-    for line in reversed(log_tail(node_dir, _LOG_LINES)):
+    for line in reversed(log_tail(node_dir, _LOG_LINES, log)):
         if _CANNOT_SAVE in line:
             return True
         if _STARTS in line:
@@ -69,12 +93,12 @@ def has_refused_to_exit(node_dir: Path) -> bool:
 def explain_unsaved(directory: Path, unsaved: dict[int, ProcessIdentity]) -> CliError:
     """The error for a result of `find_unsaved`."""
     pids = ", ".join(str(process.pid) for process in unsaved.values())
-    port = min(unsaved)
+    node_dir = node_directory(directory, min(unsaved))
     remedy = "give its folder the old name" if was_renamed(directory) else "remove the cause"
     return CliError(
         f"node {', '.join(map(str, unsaved))} cannot save its data, and still runs (pid {pids}); "
         f"{remedy} and try again, or end it with shoal kill, which loses what shoal backup has not copied",
-        log_tail(node_directory(directory, port), 4),
+        log_tail(node_dir, 4, log_path(node_dir, require_state(directory))),
     )
 
 

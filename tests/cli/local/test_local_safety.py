@@ -161,10 +161,11 @@ def test_status_without_the_password_says_so(local):
     assert "wants a password" in said and "down" not in said
 
 
-def test_a_node_that_cannot_save_is_not_killed(local, monkeypatch):
+@pytest.mark.parametrize("directives", [(), ("--", "--logfile", "other.log")])
+def test_a_node_that_cannot_save_is_not_killed(local, monkeypatch, directives):
     monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 1.5)
     monkeypatch.setattr("shoal.cli.local.nodes.EXIT_SECONDS", 0.5)
-    local.succeeds("up", *ALONE)
+    local.succeeds("up", *ALONE, *directives)
     local.ask("SET", "key", "value")
     (local.home / "dump.rdb").mkdir()
     assert "cannot save its data" in local.fails("down")
