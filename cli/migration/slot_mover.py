@@ -111,11 +111,18 @@ class SlotMover:
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
-        counts = await for_each(moves, lambda move: keys_to_move(self._cluster, move.source, move.slots))
+        counts = await for_each(moves, self._estimate_keys)
         self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
         for target in dict.fromkeys(move.target for move in moves):
             work = [(move, keys) for move, keys in zip(moves, counts, strict=True) if move.target == target]
             await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
+
+    async def _estimate_keys(self, move: Move) -> list[int]:
+        """Count each slot's keys, for the display and for batching. An atomic move works without that."""
+        try:
+            return await keys_to_move(self._cluster, move.source, move.slots)
+        except ReplyError:
+            return [0] * len(move.slots)
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
         """Move slots atomically where possible, and the rest key by key."""

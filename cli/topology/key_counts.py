@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import keys_by_home_slot
@@ -25,12 +26,12 @@ KeyCounts = Mapping[int, Mapping[str, int]]
 
 
 async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
-    """How many keys a node holds in each of these slots."""
+    """Count a node's keys in each of these slots. Raises ReplyError if it refuses."""
     counts: list[int] = []
     for start in range(0, len(slots), _COUNT_AT_ONCE):
         commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots[start : start + _COUNT_AT_ONCE]]
         replies = await node.call_many(commands)
-        counts += [reply if isinstance(reply, int) else 0 for reply in replies]
+        counts += [expect_integer(reply, f"counting the keys on {node.address}") for reply in replies]
     return counts
 
 
@@ -100,12 +101,18 @@ async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:
 
 
 async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
-    """Count the keys of these slots on all primaries. Slots without keys are left out."""
-    primaries = [node for node in cluster.view.primaries if node.keys]
+    """Count the keys of these slots on all primaries that have loaded. Slots without keys are left out."""
+    if not slots:
+        return {}
+    primaries = cluster.view.primaries
 
     async def count(node: LiveNode) -> Mapping[int, int]:
         link = cluster.connection(node.id)
-        if node.keys < _COUNT_AT_ONCE and len(slots) == SLOT_COUNT:
+        (total,) = await link.call_many([("DBSIZE",)])  # `node.keys` is 0 after a refusal too
+        is_loading = isinstance(total, ReplyError) and total.code == "LOADING"
+        if total == 0 or is_loading:
+            return {}
+        if isinstance(total, int) and total < _COUNT_AT_ONCE and len(slots) == SLOT_COUNT:
             (keys,) = await link.call_many([("KEYS", "*")])  # faster than asking for each slot
             if isinstance(keys, list):
                 return Counter(key_slot(key) for key in keys if isinstance(key, bytes))

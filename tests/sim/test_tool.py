@@ -48,6 +48,22 @@ def test_fix_does_not_give_away_the_slots_of_a_primary_whose_address_is_taken():
     assert all(node.view.nodes[lost_id].owns_slots for node in others)
 
 
+@pytest.mark.parametrize("forbidden", ["dbsize", "cluster|countkeysinslot"])
+def test_fix_does_not_take_a_refused_count_for_no_keys(forbidden):
+    cluster = Cluster(0, (0, 0, 0))
+    owner, holder, _ = cluster.nodes
+    key = tag_of(0)
+    cluster.ask(holder, "CLUSTER", "SETSLOT", 0, "IMPORTING", owner.id)
+    cluster.ask_all(holder, [("ASKING",), ("SET", key, "only copy")])
+    cluster.ask(holder, "ACL", "SETUSER", "default", f"-{forbidden}")
+    if forbidden != "dbsize":
+        with pytest.raises(CliError, match="NOPERM"):
+            run_tool(cluster, "fix", "--yes")
+        cluster.ask(holder, "ACL", "SETUSER", "default", "+@all")
+    assert run_tool(cluster, "fix", "--yes")[0] == 0
+    assert cluster.ask(cluster.owner_of(0), "GET", key) == "only copy"
+
+
 @pytest.mark.parametrize("seed", range(REPAIRS))
 def test_fix_repairs_a_generated_broken_cluster(seed):
     break_and_fix(seed)
