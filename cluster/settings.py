@@ -95,6 +95,8 @@ class ClusterSettings:
 
     This is no directive. The server keeps it current.
     """
+    shared_state_digest: str = ""
+    """A digest of those that it has saved, or "" without `cluster-shared-state`. No directive either."""
     tcp_port: int = 0
     tls_port: int = 0
     bus_port: int = 0

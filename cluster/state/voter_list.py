@@ -84,10 +84,15 @@ class VoterStatus(NamedTuple):
     """Whether the sender votes without holding data."""
     extends_voters: bool = True
     """Whether the sender's version gives a self-managing cluster five voters. Shoal 0.4 does not."""
+    shared_state_digest: str = ""
+    """A digest of the shared users, functions and directives that the sender has saved.
+
+    It is empty outside joint consensus, without `cluster-shared-state`, and from Shoal 0.4 or earlier.
+    """
 
     def encode(self) -> bytes:
         flags = f"{self.has_directive:d} {self.is_witness:d} {self.extends_voters:d}"
-        return f"{self.ballot} {self.voters} {flags}".encode()
+        return f"{self.ballot} {self.voters} {flags} {self.shared_state_digest}".rstrip().encode()
 
     @classmethod
     def decode(cls, payload: bytes) -> VoterStatus:
@@ -99,4 +104,5 @@ class VoterStatus(NamedTuple):
             has_directive=has_directive == "1",
             is_witness=is_witness == "1",
             extends_voters=later[:1] == ["1"],
+            shared_state_digest=later[1] if len(later) > 1 else "",
         )

@@ -114,7 +114,10 @@ def _take_step(context: VotersContext, wanted: Group) -> bool:
     """Take one step towards the wanted voters. Return False if none is needed or possible now."""
 
     def is_confirmed(holding: VoterList | None) -> bool:
-        return _has_quorum(context, _supporters(context, holding))
+        supporters = _supporters(context, holding)
+        if holding is not None and holding.is_joint:
+            return _has_quorum_with_equal_state(context, supporters)
+        return _has_quorum(context, supporters)
 
     view = context.view
     if step := next_step(context, context.voter_change, view.ballot, view.voters, wanted, is_confirmed):
@@ -183,6 +186,27 @@ def _has_quorum(context: VotersContext, supporters: AbstractSet[str]) -> bool:
     return quorum.can_reconfigure(view.voter_groups, supporters, gone)
 
 
+def _has_quorum_with_equal_state(context: VotersContext, supporters: AbstractSet[str]) -> bool:
+    """Whether a quorum of a joint list's supporters has saved the same users, functions and directives.
+
+    How it arises: with `cluster-shared-state`, a change is acknowledged once a majority of voters has it.
+    Why it matters: a majority of the new voters may have none of those nodes, and would undo the change.
+    The rule: the old group stays until a majority of each group reports one digest with the joint list.
+    Why it is right: a node with that list confirms no more changes for the old group alone. So one node of
+    the old majority has each such change, and with the same digest all of the new majority have it.
+    Why it ends: nodes exchange their state until it is equal. A node without a digest agrees with any.
+    """
+    digests = {
+        node.id: node.voter_status.shared_state_digest for node in context.view.others() if node.voter_status
+    }
+    digests[context.myself.id] = context.settings.shared_state_digest
+
+    def agreeing_with(digest: str) -> set[str]:
+        return {node_id for node_id in supporters if digests[node_id] in (digest, "")}
+
+    return any(_has_quorum(context, agreeing_with(digest)) for digest in set(digests.values()))
+
+
 def _merge(context: VotersContext, ballot: Ballot, voters: VoterList) -> None:
     """Save the ballot and the list, each if it is newer than ours."""
     if ballot > context.view.ballot:
@@ -247,7 +271,13 @@ def _announce(context: Context) -> None:
 
 def _status(context: Context) -> VoterStatus:
     view = context.view
-    return VoterStatus(view.ballot, view.voters, context.settings.replicas_vote, context.myself.is_witness)
+    return VoterStatus(
+        view.ballot,
+        view.voters,
+        has_directive=context.settings.replicas_vote,
+        is_witness=context.myself.is_witness,
+        shared_state_digest=context.settings.shared_state_digest if view.voters.is_joint else "",
+    )
 
 
 def _message(context: Context, kind: int) -> Module:

@@ -121,6 +121,7 @@ class SharedState:
         """Begin to exchange records. Call this once the cluster's state machine runs."""
         self._view = view
         self.peers = Peers(self._context, view, links, self.store, self._copies.local_records)
+        self.store.on_saved = self._publish_digest
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
         self._context.gates.awaits_records = False
         self._context.gates.records_due_ms = 0
@@ -154,6 +155,13 @@ class SharedState:
             self._catch_up = None
             self._update_gates()
             self._wake()
+        self._publish_digest()
+
+    def _publish_digest(self) -> None:
+        """Tell the cluster's state machine what is saved. It changes the voters only once enough agree."""
+        cluster = self._context.cluster
+        assert cluster is not None
+        cluster.settings.shared_state_digest = self.store.saved_digest.decode() if self.is_on else ""
 
     def _begin(self) -> None:
         """Start to catch up. Records that were saved under another node ID become drafts first."""

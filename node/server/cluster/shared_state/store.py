@@ -60,6 +60,9 @@ class Store:
         self.unrepeated: set[Key] = set()
         """The names whose last change has not been sent to this node as a command. See `Edit.repeats`."""
         self.save_error = ""
+        self.saved_digest = self.records.digest
+        """The digest of the records in the file."""
+        self.on_saved: Callable[[], None] = lambda: None
 
     # --- the file: a heading, the owner and a checksum, then the records, drafts and notes ---------
 
@@ -79,6 +82,7 @@ class Store:
         self.drafts = {each.key: each for each in saved[count:] if not each.kind.startswith(_OWN)}
         for record in saved[:count]:
             self.records.add(record)
+        self.saved_digest = self.records.digest
 
     def apply_all(self, instead: Iterable[Record]) -> None:
         """Apply all records and drafts. Those in `instead` override them."""
@@ -101,6 +105,8 @@ class Store:
             self.save_error = error.strerror or str(error)
         else:
             self.save_error = ""
+            self.saved_digest = self.records.digest
+            self.on_saved()
 
     # --- changes -----------------------------------------------------------------------------------
 
