@@ -489,6 +489,7 @@ def _record_progress(context: MachineContext, event: ReplicationProgress) -> Non
         context.view.awaits_copy = False
         context.persist(fsync=True)
     had_copy = context.primary_link_up and context.offset > 0
+    has_advanced = context.primary_link_up and event.offset > context.offset
     context.offset = event.offset if context.has_shard_data else 0
     # The link may have come up and broken again since the last report.
     has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
@@ -506,7 +507,8 @@ def _record_progress(context: MachineContext, event: ReplicationProgress) -> Non
     context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
     context.myself.replication_offset = context.offset
-    data_age.check_caught_up(context)
+    if has_input or has_advanced:
+        data_age.check_caught_up(context)
     data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
     election.update_rank(context)
     manual_failover.on_progress(context)

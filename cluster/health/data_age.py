@@ -133,16 +133,22 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     omitted = sender.slot_bits & ~context.view.unclaimed_bits & ~bitmap_to_bits(header.slots)
     if header.replica_of is not None or omitted:
         return  # the packet may be older than the import
-    # A later offset is smaller only if a new replication history has begun.
-    if context.catch_up_offset is None or header.replication_offset < context.catch_up_offset:
+    if context.catch_up_offset is None:
         context.catch_up_offset = header.replication_offset
-    check_caught_up(context)
+        if context.is_in_sync:
+            check_caught_up(context)
+    else:
+        # A smaller offset belongs to a new replication history. Ours does not, until input arrives.
+        context.catch_up_offset = min(context.catch_up_offset, header.replication_offset)
 
 
 def check_caught_up(context: Context) -> None:
-    """Let this replica take over again if it now has the keys of every import that it has missed."""
+    """Let this replica take over again if it now has the keys of every import that it has missed.
+
+    The caller makes sure that our offset comes from the primary's replication stream.
+    """
     offset = context.catch_up_offset
-    if offset is not None and context.is_in_sync and context.offset >= offset:
+    if offset is not None and context.offset >= offset:
         context.may_lack_import = False
         context.catch_up_offset = None
         context.myself.is_outdated = False

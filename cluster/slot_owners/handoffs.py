@@ -161,13 +161,17 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
 
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
     """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
-    return node is view.myself.primary and bool(unannounced(view, bitmap_to_bits(slots)))
+    assigned = bitmap_to_bits(slots) & view.assigned_bits
+    return node is view.myself.primary and bool(unannounced(view, assigned))
 
 
 def unannounced(view: ClusterView, slots: int) -> int:
-    """Return the slots that another shard owns, and that our replication stream has not brought here."""
+    """Return the slots that are new to our shard, and that our replication stream has not brought here.
+
+    A slot without an owner may have keys too: its drained source may have been forgotten or made a replica.
+    """
     expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
-    return slots & view.assigned_bits & ~expected
+    return slots & ~expected
 
 
 def advance(context: SlotContext) -> None:

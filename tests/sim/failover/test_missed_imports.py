@@ -128,3 +128,40 @@ def test_a_replica_that_has_caught_up_is_elected():
     shard.primary.kill()
     cluster.run(4 * TIMEOUT_MS)
     assert cluster.ask(shard.replica, "GET", tag_of(SLOT)) == "old"
+
+
+def test_a_replica_that_catches_up_just_before_its_link_closes_is_elected():
+    shard = restarted_behind_an_import()
+    cluster = shard.cluster
+    shard.wait_until_replica_hears()
+    gray_faults.break_link(shard.primary, shard.replica, BUS_PORT)
+    offset = shard.primary.server.replication.progress().offset
+    progress = shard.replica.server.replication.progress
+    cluster.run_until(lambda: progress().offset >= offset, "the replica catches up", every_ms=1)
+    shard.primary.kill()
+    cluster.run(4 * TIMEOUT_MS)
+    assert cluster.ask(shard.replica, "GET", tag_of(SLOT)) == "old"
+
+
+def test_a_stalled_replica_is_not_elected_after_its_primary_has_restarted_with_a_small_offset():
+    shard = Shard()
+    shard.break_link()
+    shard.import_slot()
+    for node in shard.others:
+        node.kill(loses_power=True)
+    shard.primary.start()
+    shard.others = [shard.primary]
+    shard.cluster.run(TIMEOUT_MS // 2)
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_replica_that_has_seen_the_slot_without_an_owner_is_not_elected():
+    shard = restarted_behind_an_import()
+    cluster = shard.cluster
+    shard.break_link()
+    cut = cluster.network.cut([shard.replica.host], [node.host for node in cluster.nodes], BUS_PORT)
+    cluster.run(100)
+    cluster.ask(shard.replica, "CLUSTER", "DELSLOTS", SLOT)  # as if the drained source were forgotten
+    cluster.network.heal(cut)
+    cluster.run(TIMEOUT_MS)
+    assert shard.value_after_outage_of_the_others() == "old"
