@@ -291,7 +291,7 @@ class Server:
     def _shared_state_jobs(self) -> Iterator[Job]:
         if self.config.cluster_enabled:
             shared = self.shared_state.libraries
-            yield Job(shared.reconcile, lambda: NOW if shared.is_due else NEVER, work=shared.records)
+            yield Job(shared.reconcile, lambda: NOW if shared.is_due else NEVER, work=shared.entries)
 
     def begin_turn(self, now_ms: int, steady_ms: int | None = None) -> bool:
         """Set the time, and run the jobs that are due. Returns whether there were any.

@@ -277,7 +277,7 @@ class World(Cluster):
         def list_activities() -> list[str]:
             sent.clear()
             self.run(QUIET_MS)
-            return ["equal nodes still exchange records"] * (b"SHARED-SYNC" in b"".join(sent))
+            return ["equal nodes still exchange entries"] * (b"SHARED-SYNC" in b"".join(sent))
 
         def list_steps() -> list[str]:
             first = len(self.log)

@@ -259,10 +259,10 @@ def acl_load(session: ServerSession) -> Reply:
     except AclError as error:
         raise CommandError(f"ERR {error}") from None
     if shared := session.shared_state:
-        return shared.change(session, partial(shared.configured.load_acl_file, users))
+        return shared.change(session, partial(shared.config_edits.load_acl_file, users))
     session.server.acl.replace_all(users, session)
     if session.server.config.cluster_enabled:
-        session.server.shared_state.configured.note_acl_file(users)
+        session.server.shared_state.config_edits.note_acl_file(users)
     return OK
 
 
@@ -286,7 +286,7 @@ def acl_save(session: ServerSession) -> Reply:
         server.effects.append(LogLine(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
         raise CommandError(_CANNOT_SAVE) from None
     if server.config.cluster_enabled:
-        server.shared_state.configured.note_acl_file(server.acl.users)
+        server.shared_state.config_edits.note_acl_file(server.acl.users)
     return OK
 
 

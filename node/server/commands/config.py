@@ -21,7 +21,7 @@ from shoal.node.server.server_session import ServerSession
 
 if TYPE_CHECKING:
     from shoal.node.server.cluster.shared_state.shared_state import SharedState
-    from shoal.node.server.cluster.shared_state.store import Edit
+    from shoal.node.server.cluster.shared_state.store import WriteBatch
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 
@@ -101,10 +101,10 @@ def change_on_all_nodes(
             if not DIRECTIVES[name].shareable:
                 raise ChangeError(name, "it cannot be shared, so use CONFIG SET on each node")
 
-    def plan(edit: Edit) -> Reply:
+    def plan(batch: WriteBatch) -> Reply:
         check()
         with refusing_changes():
-            return shared.directives.set_values(changes, edit)
+            return shared.directives.set_values(changes, batch)
 
     return shared.change(session, plan)
 
@@ -206,7 +206,7 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
     if server.cluster is not None and config.cluster_layout is not None:
         server.cluster.step(LayoutRewritten(config.cluster_layout))
     if config.cluster_enabled:
-        server.shared_state.configured.note_rewrite(server.acl.users)
+        server.shared_state.config_edits.note_rewrite(server.acl.users)
     for hint in hints_about(text):
         server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:

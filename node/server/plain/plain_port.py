@@ -346,7 +346,7 @@ class PlainPort:
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Run CONFIG SET here if shared state spreads it, or else on all primaries.
 
-        A directive that has no effect is not worth a shared record, or an error.
+        A directive that has no effect is not worth a shared entry, or an error.
         """
         known = [DIRECTIVES.get(name.decode("latin-1").lower()) for name in argv[2::2]]
         effective = [each for each in known if each is not None and not each.caveat.startswith(NO_EFFECT)]

@@ -3,7 +3,7 @@
 A name is set any number of times, then deleted, and never used again. What a client was told decides:
 
 - A deleted name is gone from each node that has started since and has caught up, and in the end from all.
-- A name's greatest record on any node has a value that was not refused, and that no acknowledged change has
+- A name's greatest entry on any node has a value that was not refused, and that no acknowledged change has
   replaced. In the end, that value is in force everywhere.
 - One user gets edits on two nodes at once. It keeps all that were acknowledged, and none that was refused.
 - In the end all nodes are equal, and a quiet cluster exchanges nothing.
@@ -172,15 +172,15 @@ class SharedNames(Checker):
                     raise Violation(f"revived: {node} has caught up, but has the deleted {name.text}")
 
     def review(self) -> None:
-        where = "in its greatest record"
+        where = "in its greatest entry"
         for name in self.names:
             name.check(value_in(b" ".join(self._greatest_value(name)).decode()), where)
         self._edited.check_rules(self._greatest_value(self._edited), where)
 
     def _greatest_value(self, name: Name) -> tuple[bytes, ...]:
-        tables = [node.server.shared_state.store.records for node in self.world.machines]
-        records = filter(None, [table.get((name.kind.encode(), name.text.encode())) for table in tables])
-        greatest = max(records, key=lambda record: record.rank, default=None)
+        tables = [node.server.shared_state.store.table for node in self.world.machines]
+        entries = filter(None, [table.get((name.kind.encode(), name.text.encode())) for table in tables])
+        greatest = max(entries, key=lambda entry: entry.rank, default=None)
         return greatest.value if greatest else ()
 
     def are_equal(self) -> bool:

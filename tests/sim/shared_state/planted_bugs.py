@@ -5,24 +5,24 @@ from __future__ import annotations
 from pytest import MonkeyPatch
 
 from shoal.node.server.cluster.shared_state.ballots import Ballots
+from shoal.node.server.cluster.shared_state.entries import EntryTable
 from shoal.node.server.cluster.shared_state.libraries import SharedLibraries
 from shoal.node.server.cluster.shared_state.peers import Peers
-from shoal.node.server.cluster.shared_state.records import Records
 from shoal.node.server.cluster.shared_state.shared_state import UNCHANGED, SharedState
 from shoal.node.server.cluster.shared_state.store import Store
 from tests.sim.bugs import bug
 
 
 @bug("revived", feature="shared", fault="kill")
-def drop_deletion_records(patch: MonkeyPatch) -> None:
+def drop_deletion_entries(patch: MonkeyPatch) -> None:
     """A node applies a deletion and passes it on, but leaves it out of its file and its full answers."""
-    encode = Records.encode
+    encode = EntryTable.encode
 
-    def encode_present(records, keys=None):
-        present = [key for key, entry in records.entries.items() if entry.record.value]
-        return encode(records, present if keys is None else keys)
+    def encode_present(table, keys=None):
+        present = [key for key, entry in table.entries.items() if entry.value]
+        return encode(table, present if keys is None else keys)
 
-    patch.setattr(Records, "encode", encode_present)
+    patch.setattr(EntryTable, "encode", encode_present)
 
 
 @bug("revived", feature="shared small", fault="kill")
@@ -56,11 +56,11 @@ def never_save(patch: MonkeyPatch) -> None:
 
 @bug("undone|revived|shared state", feature="shared", fault="kill", appendonly=False)
 def trust_the_libraries_of_the_dataset(patch: MonkeyPatch) -> None:
-    """A primary applies only the records that arrive while it may write."""
+    """A primary applies only the entries that arrive while it may write."""
     apply = SharedLibraries.apply
 
-    def apply_or_forget(libraries, records):
+    def apply_or_forget(libraries, entries):
         if libraries.may_write:
-            apply(libraries, records)
+            apply(libraries, entries)
 
     patch.setattr(SharedLibraries, "apply", apply_or_forget)

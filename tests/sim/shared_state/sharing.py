@@ -32,9 +32,9 @@ def libraries_of(node: Node) -> dict[str, str]:
 
 
 def are_equal(nodes: Sequence[Node]) -> bool:
-    """Whether they have the same records, and the same users and libraries in force."""
+    """Whether they have the same entries, and the same users and libraries in force."""
     states = [
-        (node.server.shared_state.store.records.digest, node.server.acl.lines, libraries_of(node))
+        (node.server.shared_state.store.table.digest, node.server.acl.lines, libraries_of(node))
         for node in nodes
     ]
     return all(state == states[0] for state in states)

@@ -147,7 +147,7 @@ def test_a_new_node_that_takes_over_does_not_load_what_it_was_told_before():
     assert new.view.myself.is_primary and not any(map(libraries_of, cluster.nodes))
 
 
-def test_what_a_founder_was_told_before_it_had_slots_is_shared():
+def test_what_an_initial_primary_was_told_before_it_had_slots_is_shared():
     cluster = Sharing(replicas=(0,))
     (first,) = cluster.nodes
     cluster.ask(first, "CLUSTER", "RESET", "HARD")
@@ -161,7 +161,7 @@ def test_what_a_founder_was_told_before_it_had_slots_is_shared():
 
 
 @pytest.mark.parametrize("how", ["reset", "lost nodes.conf"])
-def test_a_node_does_not_take_its_records_to_another_cluster(how):
+def test_a_node_does_not_take_its_entries_to_another_cluster(how):
     cluster = Sharing()
     cluster.ask(cluster.nodes[0], *APP)
     stranger = cluster.add_node("10.0.9.0")
@@ -179,7 +179,7 @@ def test_a_node_does_not_take_its_records_to_another_cluster(how):
     assert users_of(stranger) == {"app"}
 
 
-def test_the_former_peers_of_a_node_that_was_reset_give_it_no_records():
+def test_the_former_peers_of_a_node_that_was_reset_give_it_no_entries():
     cluster = Sharing(replicas=(1, 0, 0))
     cluster.ask(former := cluster.nodes[1], "CLUSTER", "RESET")
     cluster.ask(cluster.nodes[0], *APP)

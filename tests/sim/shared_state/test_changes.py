@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.persistence.functions_payload import dump_functions
 from shoal.node.server.cluster.shared_state.ballots import BALLOT_KEY
-from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.entries import Entry
 from shoal.node.server.config.config import DIRECTIVES, Config, Renaming
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.config.directive_types import DirectiveError
@@ -150,12 +150,12 @@ def test_a_shareable_directive_reads_what_it_shows_and_is_no_secret():
 def test_a_bad_change_changes_nothing(command, error):
     cluster = Sharing(replicas=(0,))
     assert error in cluster.refusal(cluster.nodes[0], *command)
-    assert cluster.nodes[0].server.shared_state.store.records.entries.keys() <= {BALLOT_KEY}
+    assert cluster.nodes[0].server.shared_state.store.table.entries.keys() <= {BALLOT_KEY}
     assert cluster.nodes[0].server.config.timeout == 0
 
 
 @pytest.mark.parametrize(
-    "record",
+    "entry",
     [
         b"junk",
         b"*1\r\n$1\r\na\r\n",
@@ -165,10 +165,10 @@ def test_a_bad_change_changes_nothing(command, error):
         b"*-1\r\n",
     ],
 )
-def test_damaged_records_are_refused(record):
+def test_damaged_entries_are_refused(entry):
     cluster = Sharing(replicas=(0,))
     (node,) = cluster.nodes
-    assert cluster.refusal(node, "SHARED-SYNC", node.id, node.id, "0", record) == "ERR invalid records"
+    assert cluster.refusal(node, "SHARED-SYNC", node.id, node.id, "0", entry) == "ERR invalid records"
 
 
 def test_sharing_gives_no_user_a_new_permission():
@@ -274,8 +274,8 @@ def test_of_concurrent_libraries_with_the_same_function_the_same_one_wins_everyw
     cluster = Sharing(replicas=(0, 0, 1))
     for at, node in enumerate(cluster.nodes[:2]):
         code = library(f"lib{at}", at, "f").encode()
-        record = Record(b"library", b"lib%d" % at, 1, node.id.encode(), b"", (code,))
-        node.server.shared_state.store.adopt([record])
+        entry = Entry(b"library", b"lib%d" % at, 1, node.id.encode(), b"", (code,))
+        node.server.shared_state.store.adopt([entry])
     cluster.converge()
     (winner,) = libraries_of(cluster.nodes[3])
     (loser,) = {"lib0", "lib1"} - {winner}
@@ -438,7 +438,7 @@ def test_many_libraries_are_loaded_and_deleted_in_one_step():
     assert keyspace.changes - before == 2
 
 
-def test_a_quiet_cluster_rests_and_sends_no_records():
+def test_a_quiet_cluster_rests_and_sends_no_entries():
     cluster, sent = Sharing(replicas=(1, 0, 0), cluster_node_timeout=15_000), []
     cluster.ask_all(cluster.nodes[0], [APP, LOAD])
     cluster.run(3000)

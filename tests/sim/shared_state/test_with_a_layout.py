@@ -1,4 +1,4 @@
-"""Shared state in a cluster that founds itself."""
+"""Shared state in a cluster that bootstraps itself."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.sim.nodes.node import PORT
 from tests.sim.shared_state.sharing import APP, LOAD, has_all, libraries_of, users_of
 
 
-def test_a_change_waits_for_the_founding():
+def test_a_change_waits_for_the_bootstrap():
     fleet = Fleet(0, 2, Layout(3, 0), cluster_shared_state=True, cluster_node_timeout=15_000)
     client = fleet.connect(fleet.nodes[0])
     client.send(APP, LOAD)

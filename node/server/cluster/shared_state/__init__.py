@@ -1,9 +1,10 @@
 """Users, functions and directives that all nodes share. `docs/internals/shared-state.md` has the design.
 
 - `shared_state` catches up and makes changes. Start there.
-- `records` decides which of two versions of a name is the newer one.
+- `entries` has the versioned value of each name, and decides which of two is the newer one.
 - `ballots` orders the changes of different nodes.
-- `peers` exchanges records with the other nodes, and knows when a majority has them.
-- `configured` shares what was edited in this node's files. `copies` gives a new node what has no record.
-- `store` keeps them in a file, and hands new ones to `users`, `libraries` and `directives`.
+- `peers` exchanges entries with the other nodes, and knows when a majority has them.
+- `config_edits` shares what was edited in this node's files.
+- `local_copies` gives a new node the users and libraries that were never shared.
+- `store` keeps the entries in a file, and hands new ones to `users`, `libraries` and `directives`.
 """

@@ -1,7 +1,4 @@
-"""Replicates configuration directives to all nodes.
-
-A directive's *record* is its last-writer-wins value, as CONFIG GET would print it.
-"""
+"""Replicates configuration directives to all nodes, each with its value as CONFIG GET prints it."""
 
 from __future__ import annotations
 
@@ -9,8 +6,8 @@ from collections.abc import Sequence
 
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import OK, Reply
-from shoal.node.server.cluster.shared_state.records import Key, Record, Value
-from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.cluster.shared_state.entries import Entry, Key, Value
+from shoal.node.server.cluster.shared_state.store import WriteBatch
 from shoal.node.server.config.config import DIRECTIVES, ChangeError
 from shoal.node.server.config.config_file import split_value
 from shoal.node.server.state.context import ServerContext
@@ -40,26 +37,26 @@ class SharedDirectives:
             if each.shareable
         }
 
-    def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], edit: Edit) -> Reply:
-        """Add the values of a CLUSTER CONFIG-SET to `edit`, which becomes a cluster-wide change.
+    def set_values(self, changes: Sequence[tuple[str, Sequence[str]]], batch: WriteBatch) -> Reply:
+        """Add the values of a CLUSTER CONFIG-SET to `batch`, which becomes a cluster-wide change.
 
         The values are set here first, because only that validates them. Raises ChangeError.
 
-        The arguments may set only a part of a value. The record has all of it.
+        The arguments may set only a part of a value. The entry has all of it.
         """
         config = self._context.config
         config.change(changes)
         for name, _ in changes:
-            edit.put(DIRECTIVE, DIRECTIVES[name].name.encode(), *_value_of(config.shown(name)))
+            batch.put(DIRECTIVE, DIRECTIVES[name].name.encode(), *_value_of(config.shown(name)))
         return OK
 
-    def apply(self, records: Sequence[Record]) -> None:
-        """Set directives from their records, and log those that this node cannot set."""
-        for record in records:
-            name = record.name.decode("utf-8", "replace")
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Set directives from their entries, and log those that this node cannot set."""
+        for entry in entries:
+            name = entry.name.decode("utf-8", "replace")
             try:
-                if name not in DIRECTIVES or not DIRECTIVES[name].shareable or not record.value:
+                if name not in DIRECTIVES or not DIRECTIVES[name].shareable or not entry.value:
                     raise ChangeError(name, "this version does not share it")
-                self._context.config.change([(name, split_value(name, record.value[0]))])
+                self._context.config.change([(name, split_value(name, entry.value[0]))])
             except ChangeError as error:
                 self._context.log(Level.WARNING, f"The shared directive {name!r} is not in force: {error}")

@@ -1,12 +1,11 @@
-"""Replicates function libraries to all nodes. A library's *record* is its code, and the last writer wins.
+"""Replicates function libraries to all nodes. A library's entry in the shared table has its code.
 
 How it arises: libraries are also part of the dataset. Snapshots, the AOF and primaries bring their own.
 Why it matters: an old snapshot would revive a deleted library, and a replica would get each change twice.
-The rule: only a primary applies records, with ordinary commands for its replicas and its AOF. It does so
-again whenever its libraries change in any other way. Libraries without a record are left alone.
+The rule: only a primary applies entries, with ordinary commands for its replicas and its AOF. It does so
+again whenever its libraries change in any other way. Libraries without an entry are left alone.
 
-A command *plans* its change by putting values into an `Edit`. Cluster clients send it to each primary, so one
-that `repeats` another node's command succeeds without the checks.
+Cluster clients send FUNCTION commands to each primary, so one that `repeats` another node's is not checked.
 """
 
 from __future__ import annotations
@@ -16,8 +15,8 @@ from collections.abc import Container, Iterable, Sequence
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.scripting.library_header import split_header
-from shoal.node.server.cluster.shared_state.records import Key, Record, Value
-from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.cluster.shared_state.entries import Entry, Key, Value
+from shoal.node.server.cluster.shared_state.store import WriteBatch
 from shoal.node.server.scripting.functions import Functions
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.propagation import Propagation
@@ -26,53 +25,54 @@ LIBRARY = b"library"
 
 
 class SharedLibraries:
-    """Turns FUNCTION commands into shared changes, and keeps the loaded libraries equal to the records."""
+    """Turns FUNCTION commands into shared changes, and keeps the loaded libraries equal to the entries."""
 
     def __init__(self, context: ServerContext, functions: Functions, propagation: Propagation) -> None:
         self._context = context
         self._functions = functions
         self._propagation = propagation
-        self.records: dict[bytes, Record] = {}
+        self.entries: dict[bytes, Entry] = {}
         self._copies: dict[bytes, bytes] = {}
         """The code of other nodes' local libraries. One is loaded if its name is free."""
         self.are_current = False
-        """Whether no record can be older than what this node has got as a replica."""
+        """Whether no entry can be older than what this node has got as a replica."""
         self._matching: tuple[bytes, ...] | None = None
-        """The libraries of the keyspace, when they last matched the records."""
+        """The libraries of the keyspace, when they last matched the entries."""
 
     # --- commands ----------------------------------------------------------------------------------
 
-    def load(self, code: bytes, edit: Edit, *, replace: bool) -> Reply:
-        """Plan FUNCTION LOAD: validate the library, and add it to `edit`."""
+    def load(self, code: bytes, batch: WriteBatch, *, replace: bool) -> Reply:
+        """Plan FUNCTION LOAD: validate the library, and add it to `batch`."""
         name, _ = split_header(code)
-        if not edit.repeats(LIBRARY, name):
+        if not batch.repeats(LIBRARY, name):
             self._functions.with_loaded(code, replace=replace)
-            edit.put(LIBRARY, name, code)
+            batch.put(LIBRARY, name, code)
         return name
 
-    def delete(self, name: bytes, edit: Edit) -> Reply:
-        """Plan FUNCTION DELETE: check that the library exists, and add its deletion to `edit`."""
-        if not edit.repeats(LIBRARY, name):
+    def delete(self, name: bytes, batch: WriteBatch) -> Reply:
+        """Plan FUNCTION DELETE: check that the library exists, and add its deletion to `batch`."""
+        if not batch.repeats(LIBRARY, name):
             if name not in self._wanted():  # or else it may only have lost a function to a newer library
                 self._functions.without(name)
-            edit.put(LIBRARY, name)
+            batch.put(LIBRARY, name)
         return OK
 
-    def restore(self, codes: Iterable[bytes], edit: Edit, *, flush: bool, replace: bool) -> Reply:
-        """Plan FUNCTION RESTORE or FLUSH: validate the libraries, and add the changes to `edit`."""
+    def restore(self, codes: Iterable[bytes], batch: WriteBatch, *, flush: bool, replace: bool) -> Reply:
+        """Plan FUNCTION RESTORE or FLUSH: validate the libraries, and add the changes to `batch`."""
         named = [(split_header(code)[0], code) for code in codes]
-        if flush or not all(edit.repeats(LIBRARY, name) for name, _ in named):
+        if flush or not all(batch.repeats(LIBRARY, name) for name, _ in named):
             self._functions.with_restored([code for _, code in named], flush=flush, replace=replace)
             for name in [*self._functions.libraries, *self._wanted()] if flush else ():
-                edit.put(LIBRARY, name)
+                batch.put(LIBRARY, name)
             for name, code in named:
-                edit.put(LIBRARY, name, code)
+                batch.put(LIBRARY, name, code)
         return OK
 
-    # --- records -----------------------------------------------------------------------------------
+    # --- entries -----------------------------------------------------------------------------------
 
-    def apply(self, records: Sequence[Record]) -> None:
-        self.records |= {record.name: record for record in records}
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Take new entries from the store, and load them as soon as this node may write."""
+        self.entries |= {entry.name: entry for entry in entries}
         self._matching = None
         self.reconcile()
 
@@ -80,6 +80,7 @@ class SharedLibraries:
         return {(LIBRARY, name): (each.code,) for name, each in self._functions.libraries.items()}
 
     def set_copies(self, copies: dict[bytes, bytes]) -> None:
+        """Replace the unshared libraries that this node has copied from its peers when it was new."""
         if copies != self._copies:
             self._copies = copies
             self._matching = None
@@ -87,12 +88,12 @@ class SharedLibraries:
 
     @property
     def has_any(self) -> bool:
-        return bool(self.records or self._copies)
+        return bool(self.entries or self._copies)
 
     def keep_only(self, keys: Container[Key]) -> None:
-        """Forget the records that the store has dropped. Their libraries stay as local ones."""
-        for name in [name for name in self.records if (LIBRARY, name) not in keys]:
-            del self.records[name]
+        """Forget the entries that the store has dropped. Their libraries stay as local ones."""
+        for name in [name for name in self.entries if (LIBRARY, name) not in keys]:
+            del self.entries[name]
 
     @property
     def may_write(self) -> bool:
@@ -112,24 +113,27 @@ class SharedLibraries:
 
     @property
     def is_due(self) -> bool:
-        """Whether the libraries may differ from the records, and can be reconciled now."""
+        """Whether the libraries may differ from the entries, and can be reconciled now."""
         return self._matching is not self._context.keyspace.functions and self.may_write
 
     def reconcile(self) -> None:
-        """Load and delete libraries until they match the records, and propagate those changes."""
+        """Load and delete libraries until they match the entries, and propagate those changes."""
         if not (self.has_any and self.is_due):
             return
         changes = self._context.keyspace.changes
         wanted = self._wanted()
         present = self._functions.libraries
         self._delete(
-            [name for name in present if name in self.records and present[name].code != wanted.get(name)]
+            [name for name in present if name in self.entries and present[name].code != wanted.get(name)]
         )
-        if self._load([code for name, code in wanted.items() if name not in self._functions.libraries]):
+        missing = [code for name, code in wanted.items() if name not in self._functions.libraries]
+        error = self._load(missing)
+        if error:
             self._load_in_order(wanted)
-        taken = {*self.records, *self._functions.libraries}
+        taken = {*self.entries, *self._functions.libraries}
         copies = {name: code for name, code in self._copies.items() if name not in taken}
-        if self._load(list(copies.values())):
+        error = self._load(list(copies.values()))
+        if error:
             self._load_each(copies)
         self._propagation.propagate_recorded()
         self._propagation.stream.shared_changes += self._context.keyspace.changes - changes
@@ -137,8 +141,8 @@ class SharedLibraries:
 
     def _wanted(self) -> dict[bytes, bytes]:
         """The code of each library, the newest first."""
-        records = sorted(self.records.values(), key=lambda record: record.rank, reverse=True)
-        return {record.name: record.value[0] for record in records if record.value}
+        entries = sorted(self.entries.values(), key=lambda entry: entry.rank, reverse=True)
+        return {entry.name: entry.value[0] for entry in entries if entry.value}
 
     def _load_in_order(self, wanted: dict[bytes, bytes]) -> None:
         """Reload all libraries, newest first, so that all nodes resolve a clash of function names alike."""
@@ -148,6 +152,7 @@ class SharedLibraries:
         self._load_each(wanted | own)
 
     def _load_each(self, codes: dict[bytes, bytes]) -> None:
+        """Load libraries one by one, so that one which fails does not keep out the rest."""
         for name, code in codes.items():
             if error := self._load([code]):
                 self._context.log(Level.WARNING, f"The library {name!r} cannot be loaded: {error}")

@@ -1,17 +1,15 @@
-"""Exchanges records with the other nodes, on their client ports.
+"""Anti-entropy for the table of shared users, libraries and directives, over the client ports.
 
-An *exchange* is one SHARED-SYNC. It carries our digest, and the records that we know the peer lacks. If the
-digests still differ, the reply has all of the peer's records. We adopt the newer ones, and so learn which
-to send next. A node goes on until it has seen that each peer holds all its records. A quiet cluster sends
-nothing: only a restart loses records, and a node that starts asks all others.
+An *exchange* is one SHARED-SYNC. It carries our digest, and the entries that we know the peer lacks. If the
+digests still differ, the reply has all of the peer's entries. We adopt the newer ones, and so learn which
+to send next. A node goes on until it has seen that each peer holds all its entries. A quiet cluster sends
+nothing: only a restart loses entries, and a node that starts asks all others.
 
 A *round* asks all peers at once. An answer counts for the rounds that began before its request left, and
 only if both nodes agree on who votes. Otherwise a new node that knows one voter would take it for a majority.
 But a new node never hears of the slots of a dead primary. So it may count by a peer's longer list of voters.
 
-A *record* is the replicated, last-writer-wins value of one user, library or directive. A *local* user or
-library has none. The *voters* are the nodes that count for a failover's quorum. While they change, there are
-two *groups* of them, and each needs a majority.
+The voters are the nodes that elect replicas. During joint consensus, each of two groups needs a majority.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ from shoal.node.server.cluster.peer_links import (
     reply_timeout_ms,
 )
 from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
-from shoal.node.server.cluster.shared_state.records import Key, Record, decode
+from shoal.node.server.cluster.shared_state.entries import Entry, Key, decode
 from shoal.node.server.cluster.shared_state.store import Store
 from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
 from shoal.node.server.state.context import ServerContext
@@ -45,53 +43,58 @@ from shoal.node.server.state.link_login import DENIALS, DENIED
 
 IS_OFF = "ERR cluster-shared-state is off"
 POLL_MS = 100
-"""Between the exchanges outside of a round, and between the retries in one."""
+"""The least time between background exchanges, and the step of the backoff after a failure."""
 QUIET_MS = 500
-"""Those exchanges wait so long after a change, which its own node is still spreading. Idle links close."""
+"""How long background exchanges leave a change to the node that made it, and an idle link stays open."""
 MAX_RETRY_MS = 10_000
 STRAGGLER_MS = 2000
 """How long a round waits for a working node that it does not need for a majority."""
 ANY_VERSION = -1
-"""Of our table. Every peer that has answered holds it."""
+"""A version of our table that is so old that every peer has it."""
 TELL_ALL = b"?"
-"""In place of a digest. The reply then also has the voters' ids and the local records, but not 0.3's."""
+"""Sent in place of a digest, to also get the voters' ids and the unshared entries. Shoal 0.3 omits them."""
 Groups = Sequence[frozenset[str]]
 
 
 class Request(NamedTuple):
+    """A SHARED-SYNC in flight, with our round and the version of our table when it left."""
+
     round: int
     version: int
     sent_ms: int
 
 
 class Peer:
-    """What this node knows about the records of another."""
+    """What this node knows about the entries of another."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.link: PeerLink | None = None
         self.request: Request | None = None
-        self.tried = self.heard = 0
-        """The round of the last request that has ended, and of the last that has got an answer."""
-        self.ended_ms = self.retry_at_ms = self.failures = 0
-        self.holds = ANY_VERSION
-        """It has all records of this version of our table, or greater ones."""
-        self.lacks: set[Key] = set()
-        self.voters: bytes | None = None
+        self.ended_round = 0
+        """The round of the last request that has ended, also by an error or a timeout."""
+        self.answered_round = 0
+        self.ended_ms = 0
+        self.retry_at_ms = 0
+        self.failures = 0
+        self.synced_version = ANY_VERSION
+        """It has all entries of this version of our table, or greater ones."""
+        self.missing_keys: set[Key] = set()
+        self.voters_digest: bytes | None = None
         """A digest of its voters. None if it takes no part, and so has nothing to tell."""
-        self.groups: Groups = ()
+        self.voter_groups: Groups = ()
         """Those voters, if it has named them."""
-        self.local: list[Record] | None = None
-        """Its users and libraries without a record, while this node wants them."""
+        self.local_entries: list[Entry] | None = None
+        """Its users and libraries that were never shared, while this node wants them."""
         self.login: Login | None = None
         self.problem = ""
-        """Why it does not count as having saved our records."""
+        """Why it does not count as having saved our entries."""
         self.refuses = False
         """Whether only an operator can solve that problem."""
 
 
 class Peers:
-    """Runs anti-entropy with the other nodes, and tracks whether a quorum has our records."""
+    """Runs anti-entropy with the other nodes, and tracks whether a quorum has our entries."""
 
     def __init__(
         self,
@@ -99,31 +102,38 @@ class Peers:
         view: ClusterView,
         links: PeerLinks,
         store: Store,
-        local_records: Callable[[], list[Record]],
+        local_entries: Callable[[], list[Entry]],
     ) -> None:
         self._context = context
         self._view = view
         self._links = links
         self._store = store
         self._peers: dict[Node, Peer] = {}
-        self._local_records = local_records
+        self._local_entries = local_entries
         self.wants_local = False
+        """Whether this node is new, and has yet to copy the users and libraries that were never shared."""
         self._round = 0
-        self._version = store.records.version
+        self._version = store.table.version
         self._background_sync_at_ms = 0
 
     @property
     def logins(self) -> set[Login]:
+        """The logins that peers have reported using. No change may lock them out."""
         return {peer.login for peer in self._peers.values() if peer.login is not None}
 
-    def take_local(self) -> list[list[Record]]:
-        """The local records of each primary that has sent them, or else of each replica."""
-        offers = {node: peer.local for node, peer in self._peers.items() if peer.local is not None}
+    def take_local(self) -> list[list[Entry]]:
+        """Return the unshared entries of each primary that has sent them, or else of each replica.
+
+        Once there are any, stop asking for them.
+        """
+        offers = {
+            node: peer.local_entries for node, peer in self._peers.items() if peer.local_entries is not None
+        }
         chosen = [node for node in offers if node.owns_slots] or [node for node in offers if node.is_replica]
         if chosen:
             self.wants_local = False
             for peer in self._peers.values():
-                peer.local = None
+                peer.local_entries = None
         return [offers[node] for node in chosen]
 
     def _voter_groups(self) -> Groups:
@@ -132,13 +142,17 @@ class Peers:
         They are ours, unless a peer in this round knows further voters which we cannot reach.
         """
         view = self._view
-        own = self._view.voter_groups
-        if view.voters.is_primaries and view.assigned_bits != ALL_SLOTS:
-            for peer in self._peers.values():
-                if peer.heard == self._round and len(peer.groups) == 1 and own[0] < peer.groups[0]:
-                    others = map(view.nodes.get, peer.groups[0] - own[0])
-                    if not any(node and view.has_live_link(node) for node in others):
-                        return peer.groups
+        own = view.voter_groups
+        may_lack_voters = view.voters.is_primaries and view.assigned_bits != ALL_SLOTS
+        if not may_lack_voters:
+            return own
+        for peer in self._peers.values():
+            theirs = peer.voter_groups
+            knows_more = len(theirs) == 1 and own[0] < theirs[0]
+            if knows_more and self._is_heard(peer):
+                further = map(view.nodes.get, theirs[0] - own[0])
+                if not any(node and view.has_live_link(node) for node in further):
+                    return theirs
         return own
 
     def _voters_digest(self) -> bytes:
@@ -147,35 +161,40 @@ class Peers:
     # --- rounds ------------------------------------------------------------------------------------
 
     def begin_round(self, changed: Iterable[Key] = ()) -> None:
-        """Start a round that asks all peers at once, and sends them the `changed` records."""
+        """Start a round that asks all peers at once, and sends them the `changed` entries."""
         self._round += 1
         for peer in self._peers.values():
-            peer.retry_at_ms = peer.failures = 0
-            peer.lacks.update(changed)
+            peer.retry_at_ms = 0
+            peer.failures = 0
+            peer.missing_keys.update(changed)
 
     def has_heard_majority(self) -> bool:
-        """Whether this node has all records that a majority had when the round began."""
+        """Whether this node has all entries that a majority had when the round began."""
         voters = self._voters_digest()
-        return self._is_majority(lambda peer: peer.heard == self._round and peer.voters in (voters, None))
+        return self._is_majority(lambda peer: self._is_heard(peer) and peer.voters_digest in (voters, None))
 
     def has_majority_saved(self, version: int) -> bool:
         """Whether a majority has answered in this round, and has saved this version of our table."""
         voters = self._voters_digest()
         return self._is_majority(
-            lambda peer: self._has_saved(peer, version) and peer.voters == voters,
+            lambda peer: self._has_saved(peer, version) and peer.voters_digest == voters,
             counts_myself=not self._store.save_error,
         )
 
     def has_answered(self, node_id: bytes) -> bool:
         """Whether a node that shares its state has answered in the current round."""
-        heard = (peer for peer in self._peers.values() if peer.heard == self._round and peer.voters)
+        heard = (peer for peer in self._peers.values() if self._is_heard(peer) and peer.voters_digest)
         return any(peer.node.id.encode() == node_id for peer in heard)
 
     def may_get_majority(self) -> bool:
         """Whether a majority is still possible without the voters that fail or refuse."""
-        refusing = {node for node, peer in self._peers.items() if peer.refuses and peer.tried == self._round}
+        refusing = {
+            node for node, peer in self._peers.items() if peer.refuses and peer.ended_round == self._round
+        }
         view = self._view
-        return not view.size or view.is_majority_where(lambda node: not (node.is_failing or node in refusing))
+        if not view.size:
+            return True  # no node has slots yet, so the voters are still to come
+        return view.is_majority_where(lambda node: not (node.is_failing or node in refusing))
 
     def awaits_stragglers(self, version: int) -> bool:
         """Whether a working peer that lacks this version still has time to answer."""
@@ -195,25 +214,31 @@ class Peers:
         for node, peer in self._peers.items():
             if not self._has_saved(peer, version):
                 problems.append(f"{address_of(node)} {peer.problem or 'does not answer'}")
-            elif peer.voters != voters:
+            elif peer.voters_digest != voters:
                 problems.append(f"{address_of(node)} has other voters")
         return "; ".join(problems[:5]) if self._view.size else "the cluster has no slots"
 
+    def _is_heard(self, peer: Peer) -> bool:
+        """Whether the peer has answered a request of the current round."""
+        return peer.answered_round == self._round
+
     def _has_saved(self, peer: Peer, version: int) -> bool:
-        return peer.heard == self._round and peer.holds >= version and not peer.problem
+        return self._is_heard(peer) and peer.synced_version >= version and not peer.problem
 
     def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
         ids = {node.id for node, peer in self._peers.items() if counts(peer)}
-        ids |= {self._view.myself.id} if counts_myself else set()
+        if counts_myself:
+            ids.add(self._view.myself.id)
         return is_joint_majority(self._voter_groups(), ids)
 
     # --- exchanges ---------------------------------------------------------------------------------
 
     @property
     def has_work(self) -> bool:
-        version = self._store.records.version
-        peers = [self._peers.get(node) for node in self._view.others() if _is_reachable(node)]
-        return any(peer is None or peer.holds < version for peer in peers)
+        """Whether a peer may lack some of our entries, so that `advance` should run."""
+        version = self._store.table.version
+        peers = [self._peers.get(node) for node in self._view.others() if _is_worth_asking(node)]
+        return any(peer is None or peer.synced_version < version for peer in peers)
 
     def advance(self, *, is_in_round: bool) -> int | None:
         """Read the replies, and send what is due. Returns the delay before the next call, or None."""
@@ -222,19 +247,21 @@ class Peers:
         for peer in self._peers.values():
             if peer.request is not None:
                 self._read(peer, peer.request, now_ms)
-            if peer.request is None and peer.link and (peer.link.error or now_ms >= peer.ended_ms + QUIET_MS):
+            has_been_quiet = now_ms >= peer.ended_ms + QUIET_MS
+            if peer.request is None and peer.link and (peer.link.error or has_been_quiet):
                 self._disconnect(peer)
-        if (version := self._store.records.version) != self._version:
+        if (version := self._store.table.version) != self._version:
             self._version = version
             self._background_sync_at_ms = now_ms + QUIET_MS
         voters = self._voters_digest()
         delays = []
         for node, peer in self._peers.items():
-            is_wanted = is_in_round and not (self._has_saved(peer, version) and peer.voters == voters)
-            if (is_wanted or peer.holds < version) and peer.request is None and _is_reachable(node):
-                due_ms = (
-                    peer.retry_at_ms if is_in_round else max(peer.retry_at_ms, self._background_sync_at_ms)
-                )
+            counts_in_round = self._has_saved(peer, version) and peer.voters_digest == voters
+            needs_exchange = peer.synced_version < version or (is_in_round and not counts_in_round)
+            if needs_exchange and peer.request is None and _is_worth_asking(node):
+                due_ms = peer.retry_at_ms
+                if not is_in_round:
+                    due_ms = max(due_ms, self._background_sync_at_ms)
                 if now_ms >= due_ms:
                     self._ask(peer, now_ms)
                     self._background_sync_at_ms = max(self._background_sync_at_ms, now_ms + POLL_MS)
@@ -245,6 +272,7 @@ class Peers:
         return min(delays, default=None)
 
     def forget_all(self) -> None:
+        """Close all links and forget what the peers have, after a reset or when sharing is turned off."""
         for peer in self._peers.values():
             self._disconnect(peer)
         self._peers.clear()
@@ -263,22 +291,24 @@ class Peers:
             peer.link = None
 
     def _ask(self, peer: Peer, now_ms: int) -> None:
-        """Send SHARED-SYNC with our digest and the records that the peer lacks."""
+        """Send SHARED-SYNC with our digest and the entries that the peer lacks."""
+        assert peer.request is None
         if peer.link is None:
             # A refused login is no error: a node that lacks our user may let us in as its default user.
             peer.link = self._links.connect(peer.node)
-        records = self._store.records
-        peer.request = Request(self._round, records.version, now_ms)
-        # Records go only to a node that has shown that it takes part. Others quote them in their error.
-        lacking = self._first_part(records.encode(sorted(peer.lacks))) if peer.voters else ()
+        table = self._store.table
+        peer.request = Request(self._round, table.version, now_ms)
+        # Entries go only to a node that has shown that it takes part. Others quote them in their error.
+        lacking = self._first_part(table.encode(sorted(peer.missing_keys))) if peer.voters_digest else ()
         ids = self._view.myself.id.encode(), peer.node.id.encode()
-        lacks_groups = not peer.groups and self._view.assigned_bits != ALL_SLOTS
-        digest = TELL_ALL if lacks_groups or (self.wants_local and peer.local is None) else records.digest
+        lacks_groups = not peer.voter_groups and self._view.assigned_bits != ALL_SLOTS
+        lacks_local = self.wants_local and peer.local_entries is None
+        digest = TELL_ALL if lacks_groups or lacks_local else table.digest
         peer.link.send(encode_command((SYNC, *ids, digest, *lacking)))
-        peer.lacks.clear()
+        peer.missing_keys.clear()
 
     def _first_part(self, encoded: Sequence[bytes]) -> Sequence[bytes]:
-        """Return as many records as fit in one command, and at least one.
+        """Return as many entries as fit in one command, and at least one.
 
         The reply shows that the peer lacks the rest.
         """
@@ -298,9 +328,9 @@ class Peers:
         else:
             return
         peer.request = None
-        peer.tried = request.round
+        peer.ended_round = request.round
         peer.ended_ms = now_ms
-        if peer.problem or peer.voters != self._voters_digest():
+        if peer.problem or peer.voters_digest != self._voters_digest():
             peer.failures += 1
             peer.retry_at_ms = now_ms + min(POLL_MS * peer.failures, MAX_RETRY_MS)
         else:
@@ -308,50 +338,57 @@ class Peers:
             peer.retry_at_ms = 0
 
     def _handle_reply(self, peer: Peer, request: Request, reply: Any) -> None:
-        """Merge the records in a peer's reply, and note which of ours it lacks."""
+        """Merge the entries in a peer's reply, and note which of ours it lacks."""
         if isinstance(reply, hiredis.ReplyError):
             self._handle_error(peer, request, str(reply))
             return
         try:
             voters, (user, password), save_error, body, *more = reply
-            groups, local = (_decode_groups(more[0]), decode(more[1])) if more else ((), None)
+            groups = _decode_groups(more[0]) if more else ()
+            local = decode(more[1]) if more else None
             theirs = None if body is None else decode(body)
             login = Login(user, password)
             problem = save_error and f"cannot save: {printable(save_error)}"
         except (TypeError, ValueError, IndexError):
             self._fail(peer, "has sent an invalid answer")
             return
-        peer.heard = request.round
-        peer.holds = request.version
+        peer.answered_round = request.round
+        peer.synced_version = request.version
         peer.refuses = False
-        if more or voters != peer.voters:
-            peer.groups = groups
+        if more or voters != peer.voters_digest:
+            peer.voter_groups = groups
         if more and self.wants_local:
-            peer.local = local
-        peer.voters = voters
+            peer.local_entries = local
+        peer.voters_digest = voters
         peer.login = login if user else None
         peer.problem = problem or ""
         if theirs is not None:
             self._store.adopt(theirs)
-            records = self._store.records
-            held = set(theirs)
-            lacking = {key: each.version for key, each in records.entries.items() if each.record not in held}
-            peer.lacks = set(lacking)
-            peer.holds = min(lacking.values(), default=records.version + 1) - 1
+            self._note_missing(peer, set(theirs))
+
+    def _note_missing(self, peer: Peer, theirs: set[Entry]) -> None:
+        """Compare a peer's whole table with ours, to find what the next exchange must send."""
+        table = self._store.table
+        peer.missing_keys = {key for key, entry in table.entries.items() if entry not in theirs}
+        if peer.missing_keys:
+            peer.synced_version = min(table.added_in[key] for key in peer.missing_keys) - 1
+        else:
+            peer.synced_version = table.version
 
     def _handle_error(self, peer: Peer, request: Request, text: str) -> None:
-        """Record a peer's error. One without shared state counts as heard, since it has no records."""
+        """Note a peer's error. One without shared state counts as heard, since it has no entries."""
         if text.startswith((IS_OFF, "ERR unknown command")):
             self._fail(peer, "does not have cluster-shared-state yes", refuses=True)
-            peer.heard = request.round
-            peer.holds = request.version
-            peer.voters = None
+            peer.answered_round = request.round
+            peer.synced_version = request.version
+            peer.voters_digest = None
         elif text.startswith(DENIALS):
             self._fail(peer, f"{DENIED}: {printable(text)}", refuses=True)
         else:
             self._fail(peer, f"replies {printable(text)}")
 
     def _fail(self, peer: Peer, problem: str, *, refuses: bool = False) -> None:
+        """Note why an exchange has failed, and close the link. A lasting refusal is logged once."""
         if refuses and problem != peer.problem:
             self._context.log(Level.NOTICE, f"Nothing is shared with {address_of(peer.node)}: it {problem}")
         peer.problem = problem
@@ -361,10 +398,10 @@ class Peers:
     # --- the other side ----------------------------------------------------------------------------
 
     def answer(self, sender: bytes, receiver: bytes, digest: bytes, encoded: Iterable[bytes]) -> Reply:
-        """Adopt the records of a SHARED-SYNC, and reply with all of ours if the digests still differ.
+        """Adopt the entries of a SHARED-SYNC, and reply with all of ours if the digests still differ.
 
         The reply also has a digest of our voters, our login and any error in saving. Raises ValueError for
-        invalid records, or if the nodes do not know each other: the former peers of a reset node still ask.
+        invalid entries, or if the nodes do not know each other: the former peers of a reset node still ask.
         """
         store = self._store
         view = self._view
@@ -372,14 +409,14 @@ class Peers:
             raise ValueError("The nodes do not know each other")
         store.adopt(decode(b"".join(encoded)))
         peer = self._peers.get(view.nodes[sender.decode("latin-1")])
-        if self.wants_local and peer is not None and peer.voters is None:  # it takes part now
-            peer.holds = ANY_VERSION
-        body = None if digest == store.records.digest else b"".join(store.records.encode())
+        if self.wants_local and peer is not None and peer.voters_digest is None:  # it takes part now
+            peer.synced_version = ANY_VERSION
+        body = None if digest == store.table.digest else b"".join(store.table.encode())
         login = own_login(self._context.config) or (b"", b"")
         voters = _encode_groups(view.voter_groups)
         reply: list[Reply] = [sha256(voters).digest(), [*login], store.save_error.encode(), body]
         if digest == TELL_ALL:
-            reply += [voters, b"".join(map(Record.encode, self._local_records()))]
+            reply += [voters, b"".join(map(Entry.encode, self._local_entries()))]
         return reply
 
 
@@ -391,6 +428,6 @@ def _decode_groups(data: bytes) -> Groups:
     return [frozenset(filter(None, group.split(","))) for group in str(data, "ascii").split("/")]
 
 
-def _is_reachable(node: Node) -> bool:
+def _is_worth_asking(node: Node) -> bool:
     """Whether a node is worth contacting. A primary that has returned keeps its FAIL flag for a while."""
     return not (node.handshake or node.noaddr) and (node.connected or not node.is_failing)

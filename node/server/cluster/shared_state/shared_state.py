@@ -1,16 +1,13 @@
-"""Catches up with the cluster's records, and makes the changes that this node's clients ask for.
+"""Catches up with the cluster's shared users, libraries and directives, and changes them for clients.
 
 How it arises: each change reaches only the nodes that work at that time.
 Why it matters: a node that has missed a deletion would let the user in, or revive it with its next change.
-The rule: a node that starts serves no key until a majority of the voters has told it their records. A change
-first wins a ballot (see ballots.py), and with it a majority's records. Then the command runs, with a
+The rule: a node that starts serves no key until a majority of the voters has told it their entries. A change
+first wins a ballot (see ballots.py), and with it a majority's entries. Then the command runs, with a
 greater counter than any of them has. The reply comes when a majority has saved the result.
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
-A failover or a lost disk can take the shared node away, so each round also waits for all other working nodes.
-
-A *record* is the replicated, last-writer-wins value of one user, library or directive. A *draft* is a change
-made outside a cluster, which no other node sees. A *round* exchanges records with all peers at once. The
-*voters* are the nodes that count for a failover's quorum. `view.size` counts the primaries with slots.
+A change of the voter list hands the entries over (see `_publish_digest`). But a lost disk, or a failover
+while the primaries vote, can take that node away. So each round of exchanges also awaits all working nodes.
 """
 
 from __future__ import annotations
@@ -29,13 +26,13 @@ from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shared_state.ballots import BALLOT, BALLOT_KEY, Ballots
-from shoal.node.server.cluster.shared_state.configured import DEDUP, Configured
-from shoal.node.server.cluster.shared_state.copies import Copies
+from shoal.node.server.cluster.shared_state.config_edits import DEDUP, ConfigEdits
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
+from shoal.node.server.cluster.shared_state.entries import Entry, Key
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
+from shoal.node.server.cluster.shared_state.local_copies import LocalCopies
 from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, STRAGGLER_MS, Peers
-from shoal.node.server.cluster.shared_state.records import Key, Record
-from shoal.node.server.cluster.shared_state.store import DRAFT, Edit, Store
+from shoal.node.server.cluster.shared_state.store import DRAFT, Store, WriteBatch
 from shoal.node.server.cluster.shared_state.users import USER, SharedUsers
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.jobs.schedule import NEVER
@@ -47,7 +44,7 @@ from shoal.node.server.state.gates import SHARED_IN_TRANSACTION
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import Propagation
 
-Plan = Callable[[Edit], Reply]
+Plan = Callable[[WriteBatch], Reply]
 """The part of a command that says what it changes. It raises CommandError to change nothing."""
 Steps = Generator[None, None, None]
 
@@ -58,6 +55,8 @@ OVERTAKEN = "ERR A change on another node has overtaken this one, which may stil
 
 
 class Change(NamedTuple):
+    """A queued change, from a command or from an edit of this node's files."""
+
     plan: Plan
     is_write: bool
     """Whether it changes the dataset."""
@@ -74,7 +73,7 @@ class SharedState:
 
     _view: ClusterView
     peers: Peers
-    configured: Configured
+    config_edits: ConfigEdits
 
     def __init__(
         self,
@@ -88,21 +87,27 @@ class SharedState:
         self._blocked = blocked
         self._stream = propagation.stream
         self.users = SharedUsers(
-            context, acl, lambda: self.peers.logins, lambda key: self.configured.newer_edit(key)
+            context, acl, lambda: self.peers.logins, lambda key: self.config_edits.newer_edit(key)
         )
         self.libraries = SharedLibraries(context, functions, propagation)
         self.directives = SharedDirectives(context)
         appliers = {DIRECTIVE: self.directives.apply, USER: self.users.apply, LIBRARY: self.libraries.apply}
-        self.store = Store(context, {**appliers, BALLOT: self._on_ballot, DEDUP: self._on_dedup_records})
+        self.store = Store(context, {**appliers, BALLOT: self._on_ballot, DEDUP: self._on_dedup_entries})
         self._ballots = Ballots(self.store)
-        self.configured = Configured(context, self.store, self.users, self.directives)
-        self._copies = Copies(context, self.store, self.users, self.libraries, self.configured)
-        self.is_on = self.has_caught_up = False
-        self._was_primary = self._has_loaded = self._has_held_clients = False
+        self.config_edits = ConfigEdits(context, self.store, self.users, self.directives)
+        self._local_copies = LocalCopies(context, self.store, self.users, self.libraries, self.config_edits)
+        self.is_on = False
+        self.has_caught_up = False
+        self._was_primary = False
+        self._has_loaded = False
+        self._must_resume_clients = False
         self._catch_up: Steps | None = None
         self._changes: deque[Steps] = deque()
         """Only the first is in progress."""
-        self._last_majority_ms = self._edits_due_ms = 0
+        self._last_majority_ms = 0
+        """When a round last ended with a majority."""
+        self._edits_due_ms = 0
+        """When to try again to share the edits of this node's files."""
 
     # --- starting and stopping ---------------------------------------------------------------------
 
@@ -111,16 +116,16 @@ class SharedState:
 
         Call this before any client is served or data is loaded. Raises DirectiveError.
         """
-        self.configured.read_users()
+        self.config_edits.read_users()
         if self._context.config.cluster_shared_state:
             self._turn_on()
             self._context.gates.awaits_records = True
             self._context.gates.records_due_ms = NEVER
 
     def join(self, view: ClusterView, links: PeerLinks) -> None:
-        """Begin to exchange records. Call this once the cluster's state machine runs."""
+        """Begin to exchange entries. Call this once the cluster's state machine runs."""
         self._view = view
-        self.peers = Peers(self._context, view, links, self.store, self._copies.local_records)
+        self.peers = Peers(self._context, view, links, self.store, self._local_copies.local_entries)
         self.store.on_saved = self._publish_digest
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
         self._context.gates.awaits_records = False
@@ -134,12 +139,14 @@ class SharedState:
         try:
             if not self._has_loaded:
                 self.store.load()
-                self.store.apply_all(instead=self.configured.find_edits())
-                self._copies.apply()
+                self.store.apply_all(instead=self.config_edits.find_edits())
+                self._local_copies.apply()
         except (OSError, ValueError) as error:
             remedy = "Delete it to fetch the shared state from the other nodes"
             raise DirectiveError(f"Cannot read {self.store.file}: {error}. {remedy}") from None
-        self.is_on = self._has_loaded = self._context.gates.shares_state = True
+        self.is_on = True
+        self._has_loaded = True
+        self._context.gates.shares_state = True
 
     def _apply_config(self) -> None:
         """Follow a change of `cluster-shared-state`.
@@ -148,10 +155,12 @@ class SharedState:
         """
         if self._context.config.cluster_shared_state and not self.is_on:
             self._turn_on()
-            self.has_caught_up = self._view.size > 0
+            self.has_caught_up = self._has_voters
             self._begin()
         elif self.is_on and not self._context.config.cluster_shared_state:
-            self.is_on = self.libraries.are_current = self._context.gates.shares_state = False
+            self.is_on = False
+            self.libraries.are_current = False
+            self._context.gates.shares_state = False
             self._catch_up = None
             self._update_gates()
             self._wake()
@@ -164,33 +173,34 @@ class SharedState:
         cluster.settings.shared_state_digest = self.store.saved_digest.decode() if self.is_on else ""
 
     def _begin(self) -> None:
-        """Start to catch up. Records that were saved under another node ID become drafts first."""
+        """Start to catch up. Entries that were saved under another node ID become local drafts first."""
         if self.store.owner not in (b"", self._view.myself.id.encode()):  # nodes.conf was lost
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, LIBRARY])
-            self._forget_notes()
-        elif len(self._view.nodes) == 1 and not self._view.size:
-            self.configured.forget_edits()
+            self._forget_former_cluster()
+        elif len(self._view.nodes) == 1 and not self._has_voters:
+            self.config_edits.forget_edits()
         self.store.owner = self._view.myself.id.encode()
-        self.configured.save()
+        self.config_edits.save()
         self.peers.wants_local = self._view.myself.is_primary and not self._view.myself.owns_slots
         self._catch_up = self._run_catch_up()
         self._was_primary = self._view.myself.is_primary
         self.follow_cluster()
 
-    def _forget_notes(self) -> None:
+    def _forget_former_cluster(self) -> None:
         """Drop the pending edits of the configuration, and the libraries copied from the former cluster."""
-        self.configured.forget_edits()
+        self.config_edits.forget_edits()
         self.libraries.set_copies({})
 
     def leave_cluster(self) -> None:
-        """Turn the cluster's records into local drafts after a reset, which may keep the node's ID."""
+        """Turn the cluster's entries into local drafts after a reset, which may keep the node's ID."""
         if self._has_loaded:
             self.store.owner = self._view.myself.id.encode()
             self.has_caught_up = False
             # A node that is out for good keeps no more libraries than its dataset has.
-            self.store.leave_cluster(keeping=[DIRECTIVE, USER, *([] if self._view.was_reset else [LIBRARY])])
+            kinds = [DIRECTIVE, USER] if self._view.was_reset else [DIRECTIVE, USER, LIBRARY]
+            self.store.leave_cluster(keeping=kinds)
             self.libraries.keep_only(self.store.drafts)
-            self._forget_notes()
+            self._forget_former_cluster()
             self.peers.forget_all()
         if self.is_on:
             self._begin()
@@ -200,7 +210,7 @@ class SharedState:
 
         Call this when the topology has changed, and with each tick.
 
-        A promoted replica catches up again, because its records may be older than the libraries that it has
+        A promoted replica catches up again, because its entries may be older than the libraries that it has
         replicated. A primary without slots also copies its peers' unshared users and libraries.
         """
         if not self.is_on:
@@ -208,13 +218,12 @@ class SharedState:
         if self.store.owner != self._view.myself.id.encode():
             self.leave_cluster()
         is_primary = self._view.myself.is_primary
-        was_primary = self._was_primary
-        if is_primary and not was_primary:
+        if is_primary and not self._was_primary:
             self._catch_up = self._run_catch_up()
         self._was_primary = is_primary
         if self._catch_up is None and self.peers.wants_local:
             if offers := self.peers.take_local():
-                self._copies.take(offers)
+                self._local_copies.take(offers)
             self.peers.wants_local &= is_primary and not self._view.myself.owns_slots
         self.libraries.are_current = is_primary and (self._catch_up is None or self._is_alone)
         self.libraries.reconcile()
@@ -223,11 +232,16 @@ class SharedState:
             self.store.save()
         if not self._changes:
             self._ballots.end()  # one from before a restart
-            if self.configured.has_work and self._context.keyspace.steady_ms >= self._edits_due_ms:
+            if self.config_edits.has_work and self._context.keyspace.steady_ms >= self._edits_due_ms:
                 self._changes.append(self._share_edits())
                 self._wake()
-        if (self._catch_up is not None and self._view.size) or self.peers.has_work:
+        if (self._catch_up is not None and self._has_voters) or self.peers.has_work:
             self._wake()
+
+    @property
+    def _has_voters(self) -> bool:
+        """Whether this node knows a primary with slots. Until then, there is no majority to ask."""
+        return self._view.size > 0
 
     @property
     def _is_alone(self) -> bool:
@@ -245,23 +259,26 @@ class SharedState:
         context = self._context
         gates = self._context.gates
         assert context.cluster is not None
-        context.cluster.settings.awaits_records = is_behind = self.is_on and not self.has_caught_up
-        if is_behind and self._view.size and not gates.awaits_records:
+        is_behind = self.is_on and not self.has_caught_up
+        context.cluster.settings.awaits_records = is_behind
+        must_hold = is_behind and self._has_voters
+        if must_hold and not gates.awaits_records:
             gates.awaits_records = True
             gates.records_due_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
-        elif gates.awaits_records and not (is_behind and self._view.size):
+        elif gates.awaits_records and not must_hold:
             gates.awaits_records = False
             gates.records_due_ms = 0
-            self._has_held_clients = True
+            self._must_resume_clients = True
             self._wake()
 
-    def _on_ballot(self, claims: Sequence[Record]) -> None:
+    def _on_ballot(self, claims: Sequence[Entry]) -> None:
+        """Wake our pending change when a ballot begins or ends, because it may be waiting for that."""
         if self._changes:
             self._wake()
 
-    def _on_dedup_records(self, dedups: Sequence[Record]) -> None:
+    def _on_dedup_entries(self, dedups: Sequence[Entry]) -> None:
         """Update the users copied from peers, because a node has announced an edit of its configuration."""
-        self._copies.apply()
+        self._local_copies.apply()
 
     def _wake(self) -> None:
         """Request a call of `advance`. The runtime drives it together with the slot migrations."""
@@ -274,8 +291,8 @@ class SharedState:
 
         Returns the delay before the next call, or None when idle.
         """
-        if self._has_held_clients:
-            self._has_held_clients = False
+        if self._must_resume_clients:
+            self._must_resume_clients = False
             self._blocked.resume_paused()
         if not (self.is_on or self._changes):
             self.peers.forget_all()
@@ -286,7 +303,8 @@ class SharedState:
             steps = self._current_steps()
             if steps is None:
                 return self.peers.advance(is_in_round=False)
-            if next(steps, True) is None:
+            has_ended = next(steps, True)
+            if not has_ended:
                 return POLL_MS
             if self._changes and steps is self._changes[0]:
                 self._changes.popleft()
@@ -294,10 +312,10 @@ class SharedState:
     def _current_steps(self) -> Steps | None:
         if self._changes:
             return self._changes[0]
-        return self._catch_up if self._view.size else None
+        return self._catch_up if self._has_voters else None
 
     def _run_catch_up(self) -> Steps:
-        """Fetch the records of a quorum, and of all other nodes that answer in time."""
+        """Fetch the entries of a quorum, and of all other nodes that answer in time."""
         gates = self._context.gates
         self.peers.begin_round()
         while True:
@@ -312,10 +330,10 @@ class SharedState:
         self._end_catch_up()
 
     def _end_catch_up(self) -> None:
-        """Resolve drafts and configuration edits against the fetched records, and begin to serve."""
+        """Resolve drafts and configuration edits against the fetched entries, and begin to serve."""
         self.store.settle_drafts(is_initial_primary=self._view.myself.owns_slots)
-        self.libraries.keep_only(self.store.records.entries)
-        self.configured.review()
+        self.libraries.keep_only(self.store.table.entries)
+        self.config_edits.review()
         self.has_caught_up = True
         self._catch_up = None
         self.follow_cluster()
@@ -326,18 +344,21 @@ class SharedState:
         """Block a client until a majority has what `plan` changes."""
         if not session.can_wait:
             raise CommandError(SHARED_IN_TRANSACTION)
-        self._blocked.block(session, wait := AwaitsMajority(BlockReason.SHARDS))
-        entry = session.last_entry
+        wait = AwaitsMajority(BlockReason.SHARDS)
+        self._blocked.block(session, wait)
+        command = session.last_entry
         user = session.user
-        assert entry is not None
+        assert command is not None
         login = None if self.has_caught_up else self.users.copy_of(user)
 
-        def permitted_plan(edit: Edit) -> Reply:
+        def permitted_plan(batch: WriteBatch) -> Reply:
             if not session.is_link:  # its user is the proxy's, and it changes no users
-                self.users.check_rights(user, entry.spec, wait.argv, login)
-            return plan(edit)
+                self.users.check_rights(user, command.spec, wait.argv, login)
+            return plan(batch)
 
-        change = Change(permitted_plan, entry.changes_data, self._context.keyspace.steady_ms, self._is_alone)
+        change = Change(
+            permitted_plan, command.changes_data, self._context.keyspace.steady_ms, self._is_alone
+        )
         self._changes.append(self._run_client_change(session, wait, change))
         self._wake()
         return NO_REPLY
@@ -346,17 +367,17 @@ class SharedState:
         """Raise ChangeError if CONFIG SET requirepass conflicts with the shared default user."""
         for name, value in zip(names, values, strict=True):
             if name.lower() == b"requirepass":
-                self.users.check_requirepass(value, self.store.records.get((USER, DEFAULT)))
+                self.users.check_requirepass(value, self.store.table.get((USER, DEFAULT)))
 
     def _run_client_change(self, session: Session, wait: AwaitsMajority, change: Change) -> Steps:
         """Run a client's change, and send its reply.
 
         The change goes on if its client leaves. Without the directive, it would have run by then.
         """
-        edit = Edit(self.store, sha256(encode_command(wait.argv)).digest())
+        batch = WriteBatch(self.store, sha256(encode_command(wait.argv)).digest())
         reply: Reply
         try:
-            reply = yield from self._commit(change, edit)
+            reply = yield from self._commit(change, batch)
         except CommandError as error:
             reply = error
         yield from self._end_ballot()
@@ -373,21 +394,21 @@ class SharedState:
         They form one change, which is retried later if it fails.
         """
         keyspace = self._context.keyspace
-        change = Change(self.configured.share, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
+        change = Change(self.config_edits.share, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
         try:
-            yield from self._commit(change, Edit(self.store, b""))
+            yield from self._commit(change, WriteBatch(self.store, b""))
         except CommandError as error:
             if not self._edits_due_ms:
                 self._context.log(Level.WARNING, f"The edited configuration is not shared yet: {error}")
             self._edits_due_ms = keyspace.steady_ms + reply_timeout_ms(self._context)
         else:
-            self.configured.mark_edits_shared()
+            self.config_edits.mark_edits_shared()
         yield from self._end_ballot()
 
-    def _commit(self, change: Change, edit: Edit) -> Generator[None, None, Reply]:
-        """Win a ballot, run the change's plan, and wait until a quorum has saved its records.
+    def _commit(self, change: Change, batch: WriteBatch) -> Generator[None, None, Reply]:
+        """Win a ballot, run the change's plan, and wait until a quorum has saved its entries.
 
-        A node without a cluster saves them as drafts instead.
+        A node without a cluster saves them as drafts instead, which no other node sees.
         """
         store = self.store
         claim = None
@@ -395,24 +416,25 @@ class SharedState:
             claim = yield from self._win_ballot(change.sent_ms)
         if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
-        reply = change.plan(edit)
-        store.unrepeated -= edit.values.keys()
+        reply = change.plan(batch)
+        store.unrepeated -= batch.values.keys()
         if claim is None:
-            store.add_drafts(edit.records(0, DRAFT))
+            store.add_drafts(batch.entries(0, DRAFT))
             if store.save_error:
                 raise CommandError(f"ERR The change is in force, but not saved: {store.save_error}")
-        elif edit.values:
-            store.adopt(written := edit.records(claim.counter, claim.author))
-            version = store.records.version
-            yield from self._round(edit.values, self._context.keyspace.steady_ms, UNCERTAIN)
+        elif batch.values:
+            written = batch.entries(claim.counter, claim.author)
+            store.adopt(written)
+            version = store.table.version
+            yield from self._round(batch.values, self._context.keyspace.steady_ms, UNCERTAIN)
             if self._ballots.is_overtaken(claim, written):
                 raise CommandError(OVERTAKEN)
             if missing := self.peers.describe_missing(version):
                 self._context.log(Level.NOTICE, f"A shared change has not reached all nodes yet: {missing}")
-        edit.on_success()
+        batch.on_success()
         return reply
 
-    def _win_ballot(self, sent_ms: int) -> Generator[None, None, Record]:
+    def _win_ballot(self, sent_ms: int) -> Generator[None, None, Entry]:
         """Claim ballots until a quorum accepts one, and return that claim.
 
         The first round keeps a node without a majority from claiming.
@@ -434,8 +456,8 @@ class SharedState:
                 return claim
             losses += 1
 
-    def _await_ballot_end(self, claim: Record) -> Steps:
-        """Wait for another node's ballot to end, while that node answers, and for at most two rounds."""
+    def _await_ballot_end(self, claim: Entry) -> Steps:
+        """Wait for another node's ballot to end, while that node answers, for at most two reply timeouts."""
         keyspace = self._context.keyspace
         deadline_ms = keyspace.steady_ms + 2 * reply_timeout_ms(self._context)
         while self._ballots.current == claim and keyspace.steady_ms < deadline_ms:
@@ -450,7 +472,7 @@ class SharedState:
         """End this node's ballot, and tell the working nodes, which may be waiting for that."""
         if self._ballots.end() and self.is_on:
             keyspace = self._context.keyspace
-            version = self.store.records.version
+            version = self.store.table.version
             deadline_ms = keyspace.steady_ms + STRAGGLER_MS
             self.peers.begin_round([BALLOT_KEY])
             while self.is_on and keyspace.steady_ms < deadline_ms:
@@ -460,10 +482,13 @@ class SharedState:
                 yield
 
     def _round(self, changed: Iterable[Key], since_ms: int, error: str) -> Steps:
-        """Wait until a majority has saved the records that this node has now, and all working nodes too."""
+        """Wait until a majority has saved the entries that this node has now, and all working nodes too.
+
+        Raises CommandError with `error` if no majority can, or none has one reply timeout after `since_ms`.
+        """
         keyspace = self._context.keyspace
         peers = self.peers
-        version = self.store.records.version
+        version = self.store.table.version
         deadline_ms = since_ms + reply_timeout_ms(self._context)
         peers.begin_round(changed)
         while self.is_on:

@@ -1,13 +1,9 @@
-"""This node's records: in memory, in its file, and in force.
+"""This node's copy of the shared users, libraries and directives: in memory, in its file, and in force.
 
 How it arises: a node takes changes before it is part of a cluster, and keeps its users when it leaves one.
-Why it matters: if those were records, a new node could replace the cluster's password with its own.
+Why it matters: if those were replicated, a new node could replace the cluster's password with its own.
 The rule: they are *drafts*, which no other node sees. A node that has slots when it first catches up is one
-of the initial primaries, and its drafts become records. Any other node drops them.
-
-A *record* is the replicated, last-writer-wins value of one user, library or directive. Its `cause` is a
-digest of the command that made it. A *note* has the same form, but is private to this node, such as the
-configuration that it last started with.
+of the initial primaries, and it shares its drafts. Any other node drops them.
 """
 
 from __future__ import annotations
@@ -17,14 +13,14 @@ from hashlib import sha256
 from typing import Protocol
 
 from shoal.cluster.effects import Level
-from shoal.node.server.cluster.shared_state.records import Key, Record, Records, decode
+from shoal.node.server.cluster.shared_state.entries import Entry, EntryTable, Key, decode
 from shoal.node.server.state.context import ServerContext
 
 HEADING = b"shoal-shared-state 1"
 DRAFT = b""
 """The author of a draft. Its counter is 0, so it loses to any change that a majority has seen."""
-_OWN = b"own "
-"""Before the kind of a note in the file. Shoal 0.3 reads it as a draft that has no effect."""
+_PRIVATE = b"own "
+"""Before the kind of a private entry in the file. Shoal 0.3 reads it as a draft that has no effect."""
 
 
 class File(Protocol):
@@ -38,33 +34,33 @@ class File(Protocol):
 
 
 class Store:
-    """Holds, saves and applies this node's records.
+    """Holds, saves and applies this node's entries.
 
-    `appliers` put the records of each kind in force. Other kinds are only kept and passed on.
+    `appliers` put the entries of each kind in force. Other kinds are only kept and passed on.
     """
 
     file: File
     """The runtime sets it."""
 
     def __init__(
-        self, context: ServerContext, appliers: Mapping[bytes, Callable[[Sequence[Record]], None]]
+        self, context: ServerContext, appliers: Mapping[bytes, Callable[[Sequence[Entry]], None]]
     ) -> None:
         self._context = context
         self._appliers = appliers
-        self.records = Records()
-        self.drafts: dict[Key, Record] = {}
-        self.notes: dict[Key, Record] = {}
-        """What this node keeps for itself, until it leaves its cluster."""
+        self.table = EntryTable()
+        self.drafts: dict[Key, Entry] = {}
+        self.private: dict[Key, Entry] = {}
+        """Entries that are saved but never replicated, such as the configuration of the last start."""
         self.owner = b""
-        """The id of the node whose records these are."""
+        """The id of the node whose entries these are."""
         self.unrepeated: set[Key] = set()
-        """The names whose last change has not been sent to this node as a command. See `Edit.repeats`."""
+        """The names whose last change was a command to other nodes only. See `WriteBatch.repeats`."""
         self.save_error = ""
-        self.saved_digest = self.records.digest
-        """The digest of the records in the file."""
+        self.saved_digest = self.table.digest
+        """The digest of the entries in the file."""
         self.on_saved: Callable[[], None] = lambda: None
 
-    # --- the file: a heading, the owner and a checksum, then the records, drafts and notes ---------
+    # --- the file: a heading, the owner and a checksum, then the table, drafts and private entries ---
 
     def load(self) -> None:
         """Read the file. Raises OSError or ValueError, and then changes nothing."""
@@ -75,28 +71,32 @@ class Store:
             raise ValueError("it is damaged, or from a later version")
         saved = decode(body)
         count = int(size)
-        own = [each for each in saved[count:] if each.kind.startswith(_OWN)]
-        notes = (each._replace(kind=each.kind.removeprefix(_OWN)) for each in own)
         self.owner = owner
-        self.notes = {note.key: note for note in notes}
-        self.drafts = {each.key: each for each in saved[count:] if not each.kind.startswith(_OWN)}
-        for record in saved[:count]:
-            self.records.add(record)
-        self.saved_digest = self.records.digest
+        self.private = {}
+        self.drafts = {}
+        for entry in saved[count:]:
+            if entry.kind.startswith(_PRIVATE):
+                private = entry._replace(kind=entry.kind.removeprefix(_PRIVATE))
+                self.private[private.key] = private
+            else:
+                self.drafts[entry.key] = entry
+        for entry in saved[:count]:
+            self.table.add(entry)
+        self.saved_digest = self.table.digest
 
-    def apply_all(self, instead: Iterable[Record]) -> None:
-        """Apply all records and drafts. Those in `instead` override them."""
-        records = *(entry.record for entry in self.records.entries.values()), *self.drafts.values(), *instead
-        self.apply(list({record.key: record for record in records}.values()))
+    def apply_all(self, instead: Iterable[Entry]) -> None:
+        """Apply all entries and drafts. Those in `instead` override them."""
+        entries = self.table.entries | self.drafts | {entry.key: entry for entry in instead}
+        self.apply(list(entries.values()))
 
     def save(self) -> None:
         """Write the file.
 
-        After a failure the records stay in force, but this node does not count towards a majority.
+        After a failure the entries stay in force, but this node does not count towards a majority.
         """
-        notes = (note._replace(kind=_OWN + note.kind) for note in self.notes.values())
-        body = b"".join([*self.records.encode(), *map(Record.encode, (*self.drafts.values(), *notes))])
-        head = HEADING, self.owner, sha256(body).hexdigest().encode(), b"%d\n" % len(self.records.entries)
+        private = (entry._replace(kind=_PRIVATE + entry.kind) for entry in self.private.values())
+        body = b"".join([*self.table.encode(), *map(Entry.encode, (*self.drafts.values(), *private))])
+        head = HEADING, self.owner, sha256(body).hexdigest().encode(), b"%d\n" % len(self.table.entries)
         try:
             self.file.write([b"\n".join(head), body])
         except OSError as error:
@@ -105,65 +105,70 @@ class Store:
             self.save_error = error.strerror or str(error)
         else:
             self.save_error = ""
-            self.saved_digest = self.records.digest
+            self.saved_digest = self.table.digest
             self.on_saved()
 
     # --- changes -----------------------------------------------------------------------------------
 
-    def adopt(self, records: Iterable[Record]) -> None:
-        """Save and apply those of the records that win."""
+    def adopt(self, entries: Iterable[Entry]) -> None:
+        """Save and apply those of the entries that win."""
         newer = []
-        for record in records:
-            old = self.records.get(record.key)
-            if self.records.add(record):
-                newer.append(record)
-                self.drafts.pop(record.key, None)
-                if record.author != self.owner and (old is None or old.cause != record.cause):
-                    self.unrepeated.add(record.key)
+        for entry in entries:
+            old = self.table.get(entry.key)
+            if self.table.add(entry):
+                newer.append(entry)
+                self.drafts.pop(entry.key, None)
+                is_new_command = old is None or old.cause != entry.cause
+                if is_new_command and entry.author != self.owner:
+                    self.unrepeated.add(entry.key)
         if newer:
             self.save()
             self.apply(newer)
 
-    def add_notes(self, notes: Iterable[Record]) -> None:
-        if changed := {note.key: note for note in notes if self.notes.get(note.key) != note}:
-            self.notes |= changed
+    def put_private(self, entries: Iterable[Entry]) -> None:
+        """Save entries that only this node needs. The file is written only if one has changed."""
+        if changed := {entry.key: entry for entry in entries if self.private.get(entry.key) != entry}:
+            self.private |= changed
             self.save()
 
-    def add_drafts(self, drafts: Sequence[Record]) -> None:
+    def add_drafts(self, drafts: Sequence[Entry]) -> None:
+        """Save and apply a change that this node has taken outside any cluster."""
+        assert all(draft.author == DRAFT and draft.counter == 0 for draft in drafts)
         self.drafts |= {draft.key: draft for draft in drafts}
         self.save()
         self.apply(drafts)
 
     def settle_drafts(self, *, is_initial_primary: bool) -> None:
-        """Promote the drafts to records on one of the cluster's initial primaries, or else drop them."""
+        """After catching up, share the drafts if this node is an initial primary, or else drop them."""
         drafts = self.drafts
         self.drafts = {}
         if not drafts:
             return
         if is_initial_primary:
-            self.apply([draft for draft in drafts.values() if self.records.add(draft)])
+            self.apply([draft for draft in drafts.values() if self.table.add(draft)])
         else:
             text = "This node has joined a cluster, so it does not share what was changed on it before"
             self._context.log(Level.NOTICE, text)
         self.save()
 
     def leave_cluster(self, keeping: Container[bytes]) -> None:
-        """Turn the records of some kinds into drafts, and drop the others."""
-        records = [entry.record._replace(counter=0, author=DRAFT) for entry in self.records.entries.values()]
-        self.drafts = {each.key: each for each in (*records, *self.drafts.values()) if each.kind in keeping}
-        self.records.clear()
-        self.notes.clear()
+        """Turn the entries of some kinds into drafts, and drop the others."""
+        entries = [entry._replace(counter=0, author=DRAFT) for entry in self.table.entries.values()]
+        self.drafts = {each.key: each for each in (*entries, *self.drafts.values()) if each.kind in keeping}
+        self.table.clear()
+        self.private.clear()
         self.unrepeated.clear()
         self.save()
 
-    def apply(self, records: Sequence[Record]) -> None:
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Put entries in force, without storing them."""
         for kind, apply in self._appliers.items():
-            if of_kind := [record for record in records if record.kind == kind]:
+            if of_kind := [entry for entry in entries if entry.kind == kind]:
                 apply(of_kind)
 
 
-class Edit:
-    """The records that one command will make. It collects them first, so an error changes nothing."""
+class WriteBatch:
+    """The entries that one command will make. It collects them first, so an error changes nothing."""
 
     def __init__(self, store: Store, cause: bytes) -> None:
         self._store = store
@@ -177,9 +182,10 @@ class Edit:
         """Set a name's value. Without a value, delete the name."""
         self.values[kind, name] = value
 
-    def records(self, counter: int, author: bytes) -> list[Record]:
+    def entries(self, counter: int, author: bytes) -> list[Entry]:
+        """Return the collected values as entries of this version."""
         return [
-            Record(*key, counter, author, b"" if key in self.had_no_effect else self._cause, value)
+            Entry(*key, counter, author, b"" if key in self.had_no_effect else self._cause, value)
             for key, value in self.values.items()
         ]
 
@@ -192,8 +198,8 @@ class Edit:
         again, because the first node may not have got a majority for it.
         """
         key = (kind, name)
-        record = self._store.records.get((kind, name))
-        if record is not None and record.cause == self._cause and key in self._store.unrepeated:
-            self.values[key] = record.value
+        entry = self._store.table.get(key)
+        if entry is not None and entry.cause == self._cause and key in self._store.unrepeated:
+            self.values[key] = entry.value
             return True
         return False

@@ -1,8 +1,7 @@
 """Replicates ACL users to all nodes.
 
-A shared user has a *record*, a last-writer-wins value with its rules and the digests of its passwords. An
-empty one is a deletion. A user without a record is local to its node. A *configured* value comes from this
-node's configuration or ACL file. A command *plans* its change by putting values into an `Edit`.
+A user's entry in the shared table has its rules and the digests of its passwords, or nothing if it is
+deleted. A user without an entry is local to its node.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from shoal.node.server.acl.lines import AclError, configured_users, read_acl_fil
 from shoal.node.server.acl.selectors import RuleError
 from shoal.node.server.acl.users import DEFAULT, RuleContext, User, default_user, digest_of
 from shoal.node.server.clients.access import AccessControl
-from shoal.node.server.cluster.shared_state.records import Key, Record, Value
-from shoal.node.server.cluster.shared_state.store import Edit
+from shoal.node.server.cluster.shared_state.entries import Entry, Key, Value
+from shoal.node.server.cluster.shared_state.store import WriteBatch
 from shoal.node.server.config.config import ChangeError, Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_login import own_credentials
@@ -55,20 +54,21 @@ def values_of(users: Mapping[bytes, User]) -> dict[Key, Value]:
     return {(USER, name): tuple(describe_rules(user)) for name, user in users.items()}
 
 
-def edited_user(record: Record, configured: Value) -> Value:
+def edited_user(entry: Entry, configured: Value) -> Value:
     """Return the rules that a shared user has once its configured value is applied.
 
     `requirepass` changes only the passwords, and only if it is a new one. Its removal opens nothing.
     """
-    if record.name != DEFAULT or (configured and configured[0] != _ONLY_PASSWORD):
+    if entry.name != DEFAULT or (configured and configured[0] != _ONLY_PASSWORD):
         return configured
-    if not configured or configured[-1] in record.value:
-        return record.value
-    return *(rule for rule in record.value if rule != b"nopass" and rule[:1] != b"#"), configured[-1]
+    if not configured or configured[-1] in entry.value:
+        return entry.value
+    without_passwords = [rule for rule in entry.value if rule != b"nopass" and rule[:1] != b"#"]
+    return *without_passwords, configured[-1]
 
 
 class SharedUsers:
-    """Turns ACL commands into shared changes, and applies user records.
+    """Turns ACL commands into shared changes, and applies user entries.
 
     `peer_logins` returns the logins that the other nodes have reported. `newer_edit` returns a local user's
     rules from another node's edited configuration, if that edit came after this node's start.
@@ -79,17 +79,18 @@ class SharedUsers:
         context: ServerContext,
         acl: AccessControl,
         peer_logins: Callable[[], set[Login]],
-        newer_edit: Callable[[Key], Record | None],
+        newer_edit: Callable[[Key], Entry | None],
     ) -> None:
         self._context = context
         self._acl = acl
         self._peer_logins = peer_logins
         self._newer_edit = newer_edit
 
-    # --- users without a record --------------------------------------------------------------------
+    # --- users without an entry --------------------------------------------------------------------
 
     @property
     def are_configured(self) -> bool:
+        """Whether this node's configuration or ACL file defines any user."""
         return bool(self._context.config.users or self._acl.file_lines)
 
     def configured(self) -> dict[Key, Value]:
@@ -105,7 +106,8 @@ class SharedUsers:
     def read_again(self, name: bytes, pubsub_default: bytes) -> Value:
         """Parse a user's configured line under another `acl-pubsub-default`.
 
-        Empty if it is missing or invalid.
+        A restart with a new default must not look like an edit of each user. The result is empty if the line
+        is missing or invalid.
         """
         rules = RuleContext(self._acl.catalog, pubsub_default == b"allchannels")
         try:
@@ -124,7 +126,7 @@ class SharedUsers:
             del values[USER, DEFAULT]
         return values
 
-    def may_replace_default(self, configured: Value, copy: Record) -> bool:
+    def may_replace_default(self, configured: Value, copy: Entry) -> bool:
         """Whether a copied default user may replace ours: ours is untouched, or agrees with the copy."""
         return configured == self._initial_default() or edited_user(copy, configured) == copy.value
 
@@ -137,10 +139,10 @@ class SharedUsers:
 
     # --- commands ----------------------------------------------------------------------------------
 
-    def set_user(self, name: bytes, rules: Sequence[bytes], edit: Edit) -> Reply:
+    def set_user(self, name: bytes, rules: Sequence[bytes], batch: WriteBatch) -> Reply:
         """Plan ACL SETUSER. If the same command has already run on another node, its result is kept."""
-        if not edit.repeats(USER, name):
-            self._put({name: self._acl.with_rules(name, rules, self._as_edited(name))}, edit)
+        if not batch.repeats(USER, name):
+            self._put({name: self._acl.with_rules(name, rules, self._as_edited(name))}, batch)
         return OK
 
     def _as_edited(self, name: bytes) -> User | None:
@@ -154,19 +156,22 @@ class SharedUsers:
         own = dedup._replace(kind=USER, name=name, value=tuple(describe_rules(user)) if user else ())
         return self._user_of(own._replace(value=edited_user(own, dedup.value)))
 
-    def delete(self, names: Sequence[bytes], edit: Edit) -> Reply:
+    def delete(self, names: Sequence[bytes], batch: WriteBatch) -> Reply:
         """Plan ACL DELUSER, and return the number of deleted users.
 
         A user that this node lacks is deleted too, because another may have it from its configuration.
         """
-        repeated = {name for name in names if edit.repeats(USER, name)}
+        repeated = {name for name in names if batch.repeats(USER, name)}
         existing = {name for name in names if name in self._acl.users}
-        self._put({name: None for name in names if name not in repeated}, edit)
-        edit.had_no_effect = {(USER, name) for name in names if name not in existing and name not in repeated}
+        self._put({name: None for name in names if name not in repeated}, batch)
+        batch.had_no_effect = {
+            (USER, name) for name in names if name not in existing and name not in repeated
+        }
         return len(repeated | existing)
 
-    def replace_all(self, users: Mapping[bytes, User], edit: Edit) -> Reply:
-        self._put({**dict.fromkeys(self._acl.users), **users}, edit)
+    def replace_all(self, users: Mapping[bytes, User], batch: WriteBatch) -> Reply:
+        """Plan ACL LOAD: set these users, and delete all others."""
+        self._put({**dict.fromkeys(self._acl.users), **users}, batch)
         return OK
 
     def check_rights(self, user: User, spec: CommandSpec, argv: Sequence[bytes], login: User | None) -> None:
@@ -176,30 +181,32 @@ class SharedUsers:
         Why it matters: that change would win, and could give the user its rights again.
         `login` is a copy of the user from when the client's password may have been outdated too.
         """
-        is_gone = self._acl.users.get(user.name) is not user or (login and not user.accepts_all_of(login))
-        if is_gone or self._acl.denial(user, spec, argv):
+        is_deleted = self._acl.users.get(user.name) is not user
+        is_login_outdated = login is not None and not user.accepts_all_of(login)
+        if is_deleted or is_login_outdated or self._acl.denial(user, spec, argv):
             raise CommandError("NOPERM Nothing was changed, because this user has lost its rights meanwhile")
 
     def copy_of(self, user: User) -> User:
         return user.with_rules((), self._acl.rules)
 
-    def check_requirepass(self, password: bytes, default: Record | None) -> None:
+    def check_requirepass(self, password: bytes, default: Entry | None) -> None:
         """Raise ChangeError if the shared default user lacks this password.
 
-        `default` is the record of that user. The next start would put its passwords back.
+        `default` is the entry of that user. The next start would put its passwords back.
         """
         if default is not None and _rule_for(password) not in default.value:
             raise ChangeError("requirepass", "the default user is shared, so use ACL SETUSER default first")
 
-    def check_replacement(self, old: Record, new: Record) -> None:
+    def check_replacement(self, old: Entry, new: Entry) -> None:
         """Raise CommandError if replacing `old` by `new` would lock the nodes out of each other."""
-        before, after = ({each.name: self._user_of(each) if each.value else None} for each in (old, new))
+        before = {old.name: self._user_of(old) if old.value else None}
+        after = {new.name: self._user_of(new) if new.value else None}
         self._check_logins({**self._acl.users, **before}, after)
 
-    def _put(self, changes: Mapping[bytes, User | None], edit: Edit) -> None:
+    def _put(self, changes: Mapping[bytes, User | None], batch: WriteBatch) -> None:
         self._check_logins(self._acl.users, changes)
         for name, user in changes.items():
-            edit.put(USER, name, *(describe_rules(user) if user else ()))
+            batch.put(USER, name, *(describe_rules(user) if user else ()))
 
     def _check_logins(
         self, before: Mapping[bytes, User | None], changes: Mapping[bytes, User | None]
@@ -207,7 +214,8 @@ class SharedUsers:
         """Raise CommandError if these changes would keep the nodes from logging in on each other."""
         old = before[DEFAULT]
         new = changes.get(DEFAULT)
-        if old and new and new.needs_no_password and not old.needs_no_password and self._is_protected:
+        drops_password = old and new and new.needs_no_password and not old.needs_no_password
+        if drops_password and self._is_protected:
             raise CommandError(
                 "ERR This change would lock the nodes out of each other: without a password for the default"
                 " user, protected-mode refuses them. First turn that off on all of them"
@@ -240,33 +248,31 @@ class SharedUsers:
             allowed.add(b"PLAIN-LINK")  # it needs all commands, keys and channels
         return allowed
 
-    # --- records -----------------------------------------------------------------------------------
+    # --- entries -----------------------------------------------------------------------------------
 
-    def apply(self, records: Sequence[Record]) -> None:
-        """Create, update and delete ACL users to match these records."""
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Create, update and delete ACL users to match these entries."""
         acl = self._acl
-        users = {record.name: self._user_of(record) for record in records if record.value}
+        users = {entry.name: self._user_of(entry) for entry in entries if entry.value}
         cluster = self._context.cluster
         if cluster is not None and cluster.settings.awaits_records and len(cluster.view.nodes) > 1:
             acl.disconnect_outdated_logins(users)
-        acl.update(users, [record.name for record in records if not record.value and record.name != DEFAULT])
+        acl.update(users, [entry.name for entry in entries if not entry.value and entry.name != DEFAULT])
         password = self._context.config.requirepass.encode("utf-8", "surrogateescape")
         if password and DEFAULT in users and digest_of(password) not in acl.default.passwords:
             text = "requirepass has no effect on clients: the shared default user does not have that password"
             self._context.log(Level.WARNING, text)
 
-    def _user_of(self, record: Record) -> User:
-        """Build an ACL user from its record.
+    def _user_of(self, entry: Entry) -> User:
+        """Build an ACL user from its entry.
 
         Leave out the rules about commands that only other nodes have, such as those of a plug-in.
         """
-        rules = list(record.value)
+        rules = list(entry.value)
         context = self._acl.rules
         while True:
             try:
-                return User(record.name, context).with_rules(rules, context)
+                return User(entry.name, context).with_rules(rules, context)
             except RuleError as error:
-                self._context.log(
-                    Level.WARNING, f"The shared user {record.name!r} lacks a rule here: {error}"
-                )
+                self._context.log(Level.WARNING, f"The shared user {entry.name!r} lacks a rule here: {error}")
                 rules.remove(error.rule)

@@ -47,8 +47,8 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += _spec_info(cluster)
     if (shared := server.shared_state).is_on:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
-        text += b"cluster_shared_changes:%d\r\n" % shared.store.records.counter
-        text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.configured.overridden_directives())
+        text += b"cluster_shared_changes:%d\r\n" % shared.store.table.counter
+        text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.config_edits.overridden_directives())
     if stamp := server.replication.history.timeline.stamp:
         text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if server.config.cluster_whole_databases:

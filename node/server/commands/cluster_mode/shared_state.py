@@ -29,7 +29,7 @@ def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None
 
 
 def shared_sync(
-    session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *records: bytes
+    session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *entries: bytes
 ) -> Reply:
     require_member(session.server.context, session, sender.decode("latin-1"))
     if (shared := session.shared_state) is None:
@@ -38,7 +38,7 @@ def shared_sync(
         raise CommandError(LOADING)
     session.propagated = []  # a changed library is propagated as a command of its own
     try:
-        reply = shared.peers.answer(sender, receiver, digest, records)
+        reply = shared.peers.answer(sender, receiver, digest, entries)
     except ValueError as error:
         raise CommandError(f"ERR {error}") from None
     session.no_evict = True  # a shared limit must not keep out the change that lifts it

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.server.cluster.shared_state.records import Record
+from shoal.node.server.cluster.shared_state.entries import Entry
 from shoal.node.server.cluster.shared_state.shared_state import OVERTAKEN
 from tests.sim.nodes.node import PORT, Node
 from tests.sim.shared_state.sharing import Sharing, library, users_of
@@ -77,7 +77,7 @@ def test_a_node_that_restarts_ends_its_turn():
 def test_a_change_fails_if_an_earlier_release_replaces_it_without_a_turn():
     cluster = Sharing(cluster_node_timeout=15_000)
     client, store = stall_in_its_turn(cluster, cluster.nodes[0]), cluster.nodes[1].server.shared_state.store
-    store.adopt([Record(b"user", b"app", store.records.counter + 1, store.owner, b"", (b"~other",))])
+    store.adopt([Entry(b"user", b"app", store.table.counter + 1, store.owner, b"", (b"~other",))])
     cluster.network.heal()
     cluster.run_until(lambda: client.replies, "it replies")
     assert str(client.replies[0]) == OVERTAKEN

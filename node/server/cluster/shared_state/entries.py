@@ -1,10 +1,10 @@
-"""The records of shared names, and their order.
+"""The table of shared users, libraries and directives: a last-writer-wins map with tombstones.
 
 How it arises: any node takes a change, also while others are down or cut off.
 Why it matters: a node that returns cannot tell a user that the others lack from one that they have deleted.
-The rule: each name has one record, which stays after a deletion. Of two records, the one with the greater
+The rule: each name has one entry, which stays after a deletion. Of two entries, the one with the greater
 counter wins. Between equal counters a deletion wins, and then the greater node id.
-Why it ends: all nodes order records alike, and a node only ever replaces one by a greater one.
+Why it ends: all nodes order entries alike, and a node only ever replaces one by a greater one.
 """
 
 from __future__ import annotations
@@ -30,16 +30,17 @@ def describe(keys: Sequence[Key]) -> str:
     return ", ".join(texts[:_MOST_DESCRIBED]) + (f" and {more} more" if more > 0 else "")
 
 
-class Record(NamedTuple):
+class Entry(NamedTuple):
     """The versioned value of one user, library or directive: a last-writer-wins register."""
 
     kind: bytes
     name: bytes
     counter: int
+    """A Lamport clock: the number of the ballot under which it was written."""
     author: bytes
     """The id of the node that made the change."""
     cause: bytes
-    """A digest of the command that made it."""
+    """A digest of the command that made it. Entries that are not replicated use it for other details."""
     value: Value
     """Empty if the name is deleted."""
 
@@ -48,76 +49,77 @@ class Record(NamedTuple):
         return self.kind, self.name
 
     @property
-    def rank(self) -> tuple[int, bool, Record]:
-        """The sort key that decides which of two records for a name wins."""
+    def rank(self) -> tuple[int, bool, Entry]:
+        """The sort key that decides which of two entries for a name wins."""
         return self.counter, not self.value, self
 
     def encode(self) -> bytes:
         return encode_command((*self.key, b"%d" % self.counter, self.author, self.cause, *self.value))
 
 
-def decode(data: bytes) -> list[Record]:
-    """Read a sequence of encoded records. Raises ValueError."""
+def decode(data: bytes) -> list[Entry]:
+    """Read a sequence of encoded entries. Raises ValueError."""
     reader = hiredis.Reader()
-    records = []
+    entries = []
     reader.feed(data)
     try:
         while (words := reader.gets()) is not False:
             kind, name, counter, author, cause, *value = words
-            records.append(Record(kind, name, int(counter), author, cause, tuple(value)))
-        if b"".join(map(Record.encode, records)) == data:
-            return records
+            entries.append(Entry(kind, name, int(counter), author, cause, tuple(value)))
+        if b"".join(map(Entry.encode, entries)) == data:
+            return entries
     except (hiredis.ProtocolError, TypeError, ValueError):
         pass
     raise ValueError("invalid records")
 
 
-class Entry(NamedTuple):
-    record: Record
-    encoded: bytes
-    version: int
-    """The version of the table that it came with."""
-
-
-class Records:
-    """The greatest known record of each name."""
+class EntryTable:
+    """The greatest known entry of each name."""
 
     def __init__(self) -> None:
         self.entries: dict[Key, Entry] = {}
+        self.added_in: dict[Key, int] = {}
+        """The version of this table that each entry came with."""
+        self._encoded: dict[Key, bytes] = {}
         self.counter = 0
-        """The greatest in any record."""
+        """The greatest in any entry."""
         self.version = 0
         """Counts the changes of this table. It means nothing to another node."""
         self._digest = 0
 
     @property
     def digest(self) -> bytes:
-        """A hash of all records that does not depend on their order."""
+        """A hash of all entries that does not depend on their order."""
         return b"%x" % self._digest
 
-    def get(self, key: Key) -> Record | None:
-        return entry.record if (entry := self.entries.get(key)) else None
+    def get(self, key: Key) -> Entry | None:
+        return self.entries.get(key)
 
     def encode(self, keys: Iterable[Key] | None = None) -> Sequence[bytes]:
-        return [self.entries[key].encoded for key in (self.entries if keys is None else keys)]
+        """Return the encoded entries of these keys, or all of them."""
+        return [self._encoded[key] for key in (self.entries if keys is None else keys)]
 
-    def add(self, record: Record) -> bool:
-        """Keep a record if it wins. Returns whether it does."""
-        if (old := self.entries.get(record.key)) is not None:
-            if record.rank <= old.record.rank:
+    def add(self, entry: Entry) -> bool:
+        """Keep an entry if it wins. Returns whether it does."""
+        if (old := self.entries.get(entry.key)) is not None:
+            if entry.rank <= old.rank:
                 return False
-            self._toggle(old.encoded)
-        self.counter = max(self.counter, record.counter)
-        self.version = self.version + 1
-        new = self.entries[record.key] = Entry(record, record.encode(), self.version)
-        self._toggle(new.encoded)
+            self._toggle(self._encoded[old.key])
+        self.counter = max(self.counter, entry.counter)
+        self.version += 1
+        self.entries[entry.key] = entry
+        self.added_in[entry.key] = self.version
+        self._encoded[entry.key] = entry.encode()
+        self._toggle(self._encoded[entry.key])
         return True
 
     def clear(self) -> None:
         self.entries = {}
+        self.added_in = {}
+        self._encoded = {}
         self.counter = 0
         self._digest = 0
 
     def _toggle(self, encoded: bytes) -> None:
-        """Add a record to the XOR digest, or remove it."""
+        """Add an entry to the XOR digest, or remove it."""
         self._digest ^= int.from_bytes(sha256(encoded).digest())
