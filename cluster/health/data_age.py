@@ -133,13 +133,12 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     omitted = sender.slot_bits & ~context.view.unclaimed_bits & ~bitmap_to_bits(header.slots)
     if header.replica_of is not None or omitted:
         return  # the packet may be older than the import
-    if context.catch_up_offset is None:
-        context.catch_up_offset = header.replication_offset
-        if context.is_in_sync:
-            check_caught_up(context)
-    else:
-        # A smaller offset belongs to a new replication history. Ours does not, until input arrives.
-        context.catch_up_offset = min(context.catch_up_offset, header.replication_offset)
+    offset = header.replication_offset
+    # Offsets start again if the primary has restarted. So a greater one of ours counts only after more input.
+    if context.catch_up_offset is None or offset < context.catch_up_offset:
+        context.catch_up_offset = offset
+    if context.is_in_sync and context.offset == offset:
+        check_caught_up(context)
 
 
 def check_caught_up(context: Context) -> None:

@@ -165,3 +165,17 @@ def test_a_replica_that_has_seen_the_slot_without_an_owner_is_not_elected():
     cluster.network.heal(cut)
     cluster.run(TIMEOUT_MS)
     assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_stalled_replica_that_first_hears_of_the_slot_from_its_restarted_primary_is_not_elected():
+    shard = Shard(repl_ping_replica_period=30)
+    shard.break_link()
+    repair_bus = gray_faults.break_link(shard.primary, shard.replica, BUS_PORT, refuses=True)
+    shard.import_slot()
+    for node in shard.others:
+        node.kill(loses_power=True)
+    repair_bus()
+    shard.primary.start()
+    shard.others = [shard.primary]
+    shard.wait_until_replica_hears()
+    assert shard.value_after_outage_of_the_others() == "old"
