@@ -12,7 +12,7 @@ Why it ends: a replica that stays behind times out, and then the plan changes.
 
 from __future__ import annotations
 
-from shoal.cluster.layout import statuses
+from shoal.cluster.layout import health, statuses
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.membership import gossip
@@ -53,6 +53,8 @@ def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
 
 def _is_durable_member(context: LayoutContext) -> bool:
     """Whether our last marker names this node as a member of a durable shard with data."""
+    if health.is_failed_new_shard(context):
+        return False
     me = context.myself
     marker = context.terms.marker if context.terms else None
     has_data = bool(me.shard_primary.slot_count or context.view.handoffs or context.view.importing)

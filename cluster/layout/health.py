@@ -12,10 +12,11 @@ have alike.
 from __future__ import annotations
 
 from shoal.cluster.failover import empty_restart
-from shoal.cluster.health import cluster_state, replica_progress
+from shoal.cluster.health import cluster_state, replica_progress, reports
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.handoff_records import Stage
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.view import ClusterView, Node
 
@@ -32,11 +33,28 @@ def working_nodes(view: ClusterView) -> list[Node]:
 
 def stalled_nodes(context: Context) -> frozenset[str]:
     """Return the IDs of the nodes that this primary wants replaced. With a disk fault, it is one."""
+    if context.myself.replicas and is_failed_new_shard(context):
+        return frozenset({context.myself.id})
     if not replica_progress.can_serve_replicas(context):
         return frozenset()
     if context.health.is_disk_fault:
         return context.progress.stalled | {context.myself.id}
     return context.progress.stalled
+
+
+def is_failed_new_shard(context: Context) -> bool:
+    """Whether our shard has no slots or data, and cannot get any because its primary has a disk fault.
+
+    Only a primary with slots hands over to a replica, so the replicas of this one are free to go elsewhere.
+    The keys of a failed import do not count as data. The primary cannot delete them without its disk.
+    """
+    view = context.view
+    primary = context.myself.shard_primary
+    if primary.slot_count or view.importing or not reports.health_of(context, primary).is_disk_fault:
+        return False
+    if view.handoffs:
+        return all(handoff.stage is Stage.DISCARDING for handoff in view.handoffs.values())
+    return context.dataset.is_empty()
 
 
 def why_ineligible(context: LayoutContext) -> str:

@@ -132,7 +132,9 @@ def _is_moving_slots(context: Context) -> bool:
     view = context.view
     if view.migrating or view.importing:
         return True
-    return bool(view.handoffs) and not _has_only_leftover_handoffs(context)
+    if not view.handoffs:
+        return False
+    return not (_has_only_leftover_handoffs(context) or health.is_failed_new_shard(context))
 
 
 def _has_only_leftover_handoffs(context: Context) -> bool:

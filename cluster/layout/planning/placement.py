@@ -144,6 +144,9 @@ def surplus_replicas(inventory: Inventory) -> list[Member]:
     for group in _free_groups(inventory):
         if group.primary.is_idle:
             surplus += group.active_members[1:]
+    for group in inventory.groups:
+        if group.primary.is_stalled and not group.has_data and not inventory.why_unsettled:
+            surplus += group.active_members  # a new shard whose primary's disk has failed
     for shard in inventory.shards:
         if is_available(shard.primary) and shard.primary.is_active:
             beyond_layout = _copies_by_diversity(shard)[inventory.layout.replicas :]

@@ -4,6 +4,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_records import Stage
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
@@ -201,3 +202,24 @@ def test_retries_do_not_run_while_confirmations_stall():
     repair()
     fleet.run(500)
     assert patient.replies == [2]
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+@pytest.mark.parametrize("is_importing", [True, False])
+def test_a_new_shard_forms_again_if_the_disk_of_its_primary_fills(durable, is_importing):
+    fleet, source, _ = start("1 1", spare_count=3, durable=durable)
+    new_nodes = spares(fleet)
+    writers = Writers(fleet)
+
+    def new_primaries():
+        if is_importing:
+            return [node for node in new_nodes if node.view.handoffs and node.view.myself.is_primary]
+        return [node for node in new_nodes if node.view.myself.replicas]
+
+    fleet.set_layout(Layout(2, 1))
+    fleet.run_until(new_primaries, "a shard forms", every_ms=1)
+    repair = FAULTS["full disk"](fleet, new_primaries()[0], source)
+    fleet.run_until(lambda: fleet.slot_counts() == [SLOT_COUNT // 2] * 2, "the other nodes get the slots")
+    repair()
+    fleet.settle()
+    writers.check(is_durable=bool(durable))
