@@ -20,9 +20,9 @@ from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
 from shoal.node.runtime.network.listener import accept_forever
-from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
+from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.node import CRON_SECONDS, IDLE_CRON_SECONDS, NodeRuntime
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.system import SYSTEM, System
@@ -56,7 +56,7 @@ class ClusterNodeRuntime(NodeRuntime):
         config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)
         config.on_change(["tls-cluster", "cluster-secret"], self.bus.drop_links)
         self.primary_connection.awaits_save = self._awaits_save
-        self.plain_links = PlainLinks(self.reactor, certificates)
+        self.upstream_connector = UpstreamConnector(self.reactor, certificates)
         self._start_shared_state()
 
     def _configure_bus(self) -> None:
@@ -137,7 +137,7 @@ class ClusterNodeRuntime(NodeRuntime):
 
     def _simulate_partition(self, node_ids: Collection[str]) -> None:
         self.cluster_driver.simulate_partition(node_ids)
-        self.plain_links.simulate_partition(node_ids)
+        self.upstream_connector.simulate_partition(node_ids)
 
     def _review_idle_mode(self) -> None:
         self.idle_mode.has_cluster_work |= self.config_saves is not None and self.config_saves.is_due

@@ -125,7 +125,7 @@ class EmbeddedClock:
         if (connection := self._reactor.connections.get(fd)) is None:
             return False
         session = connection.session
-        if session.is_replica_link or session.link or (session.is_of_node and not session.is_link):
+        if session.is_replica_link or session.upstream or (session.is_of_node and not session.is_link):
             return False
         if not session.is_link and self.group and is_own(self.group, session.address, session.local_address):
             return False

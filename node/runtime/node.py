@@ -61,18 +61,18 @@ from shoal.node.server.state.effects import (
     AppendToAof,
     BeginSnapshot,
     CancelSnapshot,
-    ClosePlainLink,
     ClosePrimaryLink,
     CloseSession,
     CloseSnapshot,
+    CloseUpstream,
     FsyncAof,
     KeepDataset,
     LoadAof,
     LoadSnapshot,
     MigrateKeys,
     MigrationEffect,
-    OpenPlainLink,
     OpenPrimaryLink,
+    OpenUpstream,
     ReadSnapshot,
     ReplaceSnapshot,
     RestartAof,
@@ -93,8 +93,8 @@ if TYPE_CHECKING:
     from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
     from shoal.node.runtime.migration_driver import MigrationDriver
     from shoal.node.runtime.network.cluster_bus import Bus
-    from shoal.node.runtime.network.plain_links import PlainLinks
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
+    from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 
 CRON_SECONDS = 0.1
 IDLE_CRON_SECONDS = 1.05
@@ -117,7 +117,7 @@ class NodeRuntime:
     bus: Bus
     cluster_driver: ClusterDriver
     migration_driver: MigrationDriver
-    plain_links: PlainLinks
+    upstream_connector: UpstreamConnector
 
     def __init__(
         self,
@@ -336,8 +336,8 @@ class NodeRuntime:
                     self.oom_score.apply_config(is_primary=self.server.is_primary)
             case OpenPrimaryLink() | ClosePrimaryLink():
                 self.primary_connection.perform(effect)
-            case OpenPlainLink() | ClosePlainLink():
-                self.plain_links.perform(effect)
+            case OpenUpstream() | CloseUpstream():
+                self.upstream_connector.perform(effect)
             case CloseSession(session):
                 self.reactor.close_session(session)
             case _:

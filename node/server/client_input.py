@@ -65,8 +65,8 @@ class ClientInput:
 
     def receive(self, session: Session, data: bytes) -> None:
         """Run the commands that `data` completes, up to the client's share of the turn."""
-        if session.link is not None:
-            session.link.receive(data)
+        if session.upstream is not None:
+            session.upstream.receive(data)
             return
         if session.closing:
             return

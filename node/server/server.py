@@ -438,8 +438,8 @@ class Server:
 
     def disconnect(self, session: Session) -> None:
         """Release everything that a closed connection held."""
-        if session.link is not None:
-            session.link.close("the connection was lost")
+        if session.upstream is not None:
+            session.upstream.close("the connection was lost")
             return
         self.sessions.pop(session.id, None)
         if session.forwarding is not None:

@@ -401,7 +401,7 @@ class Reactor:
             elif not (session.out_bytes or session.has_input or session.forwarding.is_waiting):
                 session.forwarding.has_received_all = True
         is_waiting = session.blocked is not None and not _outlasts_input(session)
-        if connection.at_eof or is_waiting or session.link is not None or _is_done(session):
+        if connection.at_eof or is_waiting or session.upstream is not None or _is_done(session):
             self._close(connection)
             if session.debugs_scripts and self.server.suspension.wants_turn:
                 self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY

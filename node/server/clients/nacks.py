@@ -1,4 +1,4 @@
-"""The primary's end of a link from a proxy: sends a NACK for a command that it cannot run now.
+"""The primary's end of a proxy's upstream connection (a *link*): NACKs a command that it cannot run now.
 
 How it arises: a proxy forwards its plain clients' commands, and wants to retry one that has reached the wrong
 node, or come at the wrong time.

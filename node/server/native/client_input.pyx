@@ -32,7 +32,7 @@ cdef Attribute UNRECEIVED_POPS = attribute(Session, "_unreceived_pops")
 cdef Attribute IS_REPLICA_LINK = attribute(Session, "_is_replica_link")
 cdef Attribute FORWARDING = attribute(Session, "forwarding")
 cdef Attribute IMPORTING = attribute(Session, "importing")
-cdef Attribute LINK = attribute(Session, "link")
+cdef Attribute UPSTREAM = attribute(Session, "upstream")
 cdef Attribute WATCHED = attribute(Session, "watched")
 cdef Attribute PARSER = attribute(Session, "parser")
 cdef Attribute BLOCKED = attribute(Session, "blocked")
@@ -120,8 +120,8 @@ cdef class NativeInput:
 
     cdef int feed(self, session, Slice data) except -1:
         """`ClientInput.receive`"""
-        if load(session, LINK) is not None:
-            return self._forwarder.receive(load(session, LINK), data)
+        if load(session, UPSTREAM) is not None:
+            return self._forwarder.receive(load(session, UPSTREAM), data)
         if not self._reads:  # Python may have changed these since the last one
             self._credit_bytes, self._max_input_bytes = self._input.unchecked_sizes()
             self._steady_ms = self._context.keyspace.steady_ms
@@ -289,7 +289,7 @@ cdef class NativeInput:
 
 cdef Py_ssize_t missing_after(session, Slice data) except -1:
     """If a client's next input is only the start of a command: the least that is missing. Otherwise 0."""
-    if load(session, LINK) is not None or not load(load(session, PARSER), AT_BOUNDARY):
+    if load(session, UPSTREAM) is not None or not load(load(session, PARSER), AT_BOUNDARY):
         return 0
     return missing_bytes(data, MAX_BATCH_ARGUMENTS, MAX_REQUEST_BYTES)
 

@@ -37,7 +37,7 @@ cdef class Forwarder:
 
     cdef bint forward(self, session, pipeline, Share* share) except -1
     cdef bint allows_quick_turn(self, Share* share) except -1
-    cdef int receive(self, link, Slice data) except -1
+    cdef int receive(self, upstream, Slice data) except -1
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1
     cdef bint _forward_transaction(self, pipelines.ClientPipeline client, Share* share, Share ahead) except -1
     cdef bint _send_blocking(
@@ -47,5 +47,5 @@ cdef class Forwarder:
     cdef Strategy _strategy_for(self, Command command) except UNKNOWN
     cdef int _slot(self, pipelines.ClientPipeline client) except -2
     cdef int _slot_by_declaration(self, pipelines.ClientPipeline client) except -2
-    cdef object _link(self, pipelines.ClientPipeline client, int slot)
-    cdef bint _has_script(self, link, Strategy strategy) except -1
+    cdef object _upstream(self, pipelines.ClientPipeline client, int slot)
+    cdef bint _has_script(self, upstream, Strategy strategy) except -1

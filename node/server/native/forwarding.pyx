@@ -1,7 +1,7 @@
 """The compiled counterpart of `plain/plain_port.py`, for the commands that applications send all the time.
 
-Like the compiled dispatcher, it can only allow a command. Python takes one that is refused, needs a new link
-or has to wait, and every request that is NACKed.
+Like the compiled dispatcher, it can only allow a command. Python takes one that is refused, needs a new
+upstream or has to wait, and every request that is NACKed.
 """
 
 cimport cython
@@ -66,7 +66,7 @@ cdef class Forwarder:
         cdef pipelines.ClientPipeline client = <pipelines.ClientPipeline?>pipeline
         cdef Command last = None
         cdef Py_ssize_t earlier = share.count
-        while client.links is not None and not pipelines.ClientPipeline.is_full(client):
+        while client.fast_path_upstreams is not None and not pipelines.ClientPipeline.is_full(client):
             if not self._forward_next(client, share):
                 break
             last = self._command
@@ -79,13 +79,13 @@ cdef class Forwarder:
     cdef bint allows_quick_turn(self, Share* share) except -1:
         """Whether Python can take the next command without a full turn.
 
-        It can for commands about keys or the client. On a proxy, they touch only the client and its links.
+        It can for commands about keys or the client. On a proxy, they touch only it and its upstreams.
         """
         command = self._dispatcher.peek(share)
         return command is not None and command.kind not in (OTHER, REPORT) and self._gates.interceptor is None
 
-    cdef int receive(self, link, Slice data) except -1:
-        if pipelines.LinkPipeline.receive(<pipelines.LinkPipeline?>link, to_bytes(data)):
+    cdef int receive(self, upstream, Slice data) except -1:
+        if pipelines.UpstreamPipeline.receive(<pipelines.UpstreamPipeline?>upstream, to_bytes(data)):
             self._dispatcher.has_called_python = True
 
     cdef bint _forward_next(self, pipelines.ClientPipeline client, Share* share) except -1:
@@ -104,19 +104,21 @@ cdef class Forwarder:
             # The only such read is XREAD, whose `$` needs `pin_stream_ids`.
             return self._command.is_write and self._send_blocking(client, slot, share, ahead)
         if slot == SEVERAL_SLOTS:
-            if strategy != SPLIT or client.only_slot >= 0 or not self._splitter.send(client, &self._request):
+            if strategy != SPLIT or client.exclusive_slot >= 0:
+                return False
+            if not self._splitter.send(client, &self._request):
                 return False
             share[0] = ahead
             return True
-        cdef int only_slot = -1
+        cdef int exclusive_slot = -1
         if slot == ANY_SLOT and not self._command.has_keys:
-            slot = only_slot = self._routes.nearest_slot
-        if only_slot != client.only_slot and client.requests:
+            slot = exclusive_slot = self._routes.nearest_slot
+        if exclusive_slot != client.exclusive_slot and client.requests:
             return False
-        if (link := self._link(client, slot)) is None or not self._has_script(link, strategy):
+        if (upstream := self._upstream(client, slot)) is None or not self._has_script(upstream, strategy):
             return False
-        _send(client, link, slot, self._command.is_write, share, &ahead)
-        client.only_slot = only_slot
+        _send(client, upstream, slot, self._command.is_write, share, &ahead)
+        client.exclusive_slot = exclusive_slot
         return True
 
     cdef bint _forward_transaction(
@@ -127,29 +129,29 @@ cdef class Forwarder:
         cdef Py_ssize_t queued_bytes = 0
         cdef bint may_write = False
         cdef Strategy strategy
-        link = None
+        upstream = None
         watch = client.watch
-        if client.only_slot >= 0 or (watch is not None and client.requests):
+        if client.exclusive_slot >= 0 or (watch is not None and client.requests):
             return False
         if watch is not None:
-            common, link = watch
+            common, upstream = watch
         while (strategy := self._read(&ahead)) != END:
             if strategy == BY_PYTHON or strategy == BEGIN:
                 return False
             slot = self._slot(client)
-            if link is None:
+            if upstream is None:
                 common = slot
-                link = self._link(client, slot)
-            if slot != common or link is None or not self._has_script(link, strategy):
+                upstream = self._upstream(client, slot)
+            if slot != common or upstream is None or not self._has_script(upstream, strategy):
                 return False
             may_write |= self._command.is_write
             queued_bytes += self._request.encoded.size + BYTES_PER_ARGUMENT * self._request.argc
-        if link is None or queued_bytes > MAX_REQUEST_BYTES:
+        if upstream is None or queued_bytes > MAX_REQUEST_BYTES:
             return False
         if self._request.argc > 1 or self._slot(client) == REFUSED:
             return False
         if watch is None:
-            _send(client, link, common, may_write, share, &ahead).finish = _finish_transaction
+            _send(client, upstream, common, may_write, share, &ahead).finish = _finish_transaction
         else:
             self._dispatcher.has_called_python = True
             self._execute_watched(client, _take_request(common, may_write, share, &ahead))
@@ -158,13 +160,13 @@ cdef class Forwarder:
     cdef bint _send_blocking(
         self, pipelines.ClientPipeline client, int slot, Share* share, Share end
     ) except -1:
-        """Send a blocking command. It runs alone, on the client's dedicated link."""
-        if client.requests or client.blocking_links is None or not 0 <= slot < ANY_SLOT:
+        """Send a blocking command. It runs alone, on the client's dedicated upstream."""
+        if client.requests or client.fast_path_blocking_upstreams is None or not 0 <= slot < ANY_SLOT:
             return False
-        if (link := client.blocking_links.get(self._owners[slot])) is None:
+        if (upstream := client.fast_path_blocking_upstreams.get(self._owners[slot])) is None:
             return False
-        _send(client, link, slot, True, share, &end).sent_ms = self._dispatcher._keyspace.steady_ms
-        client.only_slot = ANY_SLOT
+        _send(client, upstream, slot, True, share, &end).sent_ms = self._dispatcher._keyspace.steady_ms
+        client.exclusive_slot = ANY_SLOT
         return True
 
     cdef Strategy _read(self, Share* share) except UNKNOWN:
@@ -200,8 +202,8 @@ cdef class Forwarder:
     cdef int _slot(self, pipelines.ClientPipeline client) except -2:
         """Return the slot of the command, or REFUSED if its arguments or the ACL rules need Python."""
         cdef bint is_restricted = load(client.session, RESTRICTED)
-        if client.home_slot >= 0 and not is_restricted:
-            return client.home_slot
+        if client.database_slot >= 0 and not is_restricted:
+            return client.database_slot
         cdef Command command = self._command
         if command.is_irregular and (is_restricted or command.has_keys):
             return self._slot_by_declaration(client)
@@ -219,8 +221,8 @@ cdef class Forwarder:
                 user.compiled = Permissions(user, self._acl.catalog, self._dispatcher.commands.all)
             if not (<Permissions?>user.compiled).allows(command, keys, span, step):
                 return REFUSED
-        if client.home_slot >= 0:
-            return client.home_slot
+        if client.database_slot >= 0:
+            return client.database_slot
         cdef int slot = slot_of(keys[0]) if span else ANY_SLOT
         while position < span:
             if slot_of(keys[position]) != slot:
@@ -234,12 +236,12 @@ cdef class Forwarder:
         if load(client.session, RESTRICTED):
             if self._acl.denial(load(client.session, USER), entry.spec, argv) is not None:
                 return REFUSED
-        return client.home_slot if client.home_slot >= 0 else entry.slot(argv)
+        return client.database_slot if client.database_slot >= 0 else entry.slot(argv)
 
-    cdef object _link(self, pipelines.ClientPipeline client, int slot):
-        return client.links.get(self._owners[slot]) if 0 <= slot < ANY_SLOT else None
+    cdef object _upstream(self, pipelines.ClientPipeline client, int slot):
+        return client.fast_path_upstreams.get(self._owners[slot]) if 0 <= slot < ANY_SLOT else None
 
-    cdef bint _has_script(self, link, Strategy strategy) except -1:
+    cdef bint _has_script(self, upstream, Strategy strategy) except -1:
         """Whether `ScriptRegistry` has nothing to do but to note the use."""
         if strategy != BY_BODY and strategy != BY_DIGEST:
             return True
@@ -248,7 +250,7 @@ cdef class Forwarder:
             digest = (<dict?>self._scripts.digests).get(digest)
         if digest in (from_eval := self._scripts.from_eval):
             from_eval.move_to_end(digest)
-        return digest is not None if strategy == BY_BODY else digest in link.scripts
+        return digest is not None if strategy == BY_BODY else digest in upstream.scripts
 
 
 cdef bint _may_have_block(const Request* request) noexcept:
@@ -273,12 +275,12 @@ cdef Py_ssize_t _argument_count(const Share* share) except -1:
 
 
 cdef pipelines.Request _send(
-    pipelines.ClientPipeline client, link, int slot, bint may_write, Share* share, const Share* end
+    pipelines.ClientPipeline client, upstream, int slot, bint may_write, Share* share, const Share* end
 ):
     """Send the commands up to `end` as one request, and go past them."""
     cdef pipelines.Request sent = _take_request(slot, may_write, share, end)
     pipelines.ClientPipeline.add(client, sent)
-    pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
+    pipelines.UpstreamPipeline.send(<pipelines.UpstreamPipeline?>upstream, sent)
     return sent
 
 

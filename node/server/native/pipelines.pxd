@@ -31,7 +31,7 @@ cpdef list split_values(bytes data, Py_ssize_t at=*)
 @cython.freelist(256)
 cdef class Request:
     cdef public ClientPipeline client
-    cdef public LinkPipeline link
+    cdef public UpstreamPipeline upstream
     cdef public object operation, finish, sent_ms
     cdef public bytes data, reply
     cdef public int slot, key_position
@@ -45,8 +45,8 @@ cdef class ClientPipeline:
     cdef public Py_ssize_t request_bytes, in_flight, window
     cdef public bint is_paused
     cdef public set written
-    cdef public dict links, blocking_links
-    cdef public int home_slot, only_slot
+    cdef public dict fast_path_upstreams, fast_path_blocking_upstreams
+    cdef public int database_slot, exclusive_slot
 
     cpdef bint is_full(self) except -1
     cpdef add(self, Request request)
@@ -55,7 +55,7 @@ cdef class ClientPipeline:
     cpdef bint pass_replies(self) except -1
 
 
-cdef class LinkPipeline:
+cdef class UpstreamPipeline:
     cdef public object session, requests, incarnation
     cdef public bint was_used
     cdef object _append, _take_first

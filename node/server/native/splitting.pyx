@@ -25,7 +25,7 @@ cdef class Splitter:
         release(&self._commands)
 
     cdef bint send(self, pipelines.ClientPipeline client, const Request* request) except -1:
-        """Send all parts, or none if the arguments are wrong or a link is missing."""
+        """Send all parts, or none if the arguments are wrong or an upstream is missing."""
         cdef Command command = <Command>request.command
         cdef int index, span = request.argc - command.first_key - command.after_keys
         if span % command.key_step:
@@ -35,13 +35,13 @@ cdef class Splitter:
         cdef dict first_parts = {}
         for index in reversed(range(merge.key_count)):
             if keys[index].count:
-                if (link := client.links.get(self._owners[keys[index].slot])) is None:
+                if (upstream := client.fast_path_upstreams.get(self._owners[keys[index].slot])) is None:
                     return False
-                keys[index].next_part = first_parts.get(link, 0)
-                first_parts[link] = index
+                keys[index].next_part = first_parts.get(upstream, 0)
+                first_parts[upstream] = index
         cdef int* order = <int*>merge.order.data
         cdef pipelines.Request sent
-        for link, index in first_parts.items():
+        for upstream, index in first_parts.items():
             sent = pipelines.Request.__new__(pipelines.Request)
             sent.slot = keys[index].slot
             sent.may_write = command.is_write
@@ -56,7 +56,7 @@ cdef class Splitter:
             sent.key_position = command.first_key
             merge.missing += sent.count
             pipelines.ClientPipeline.add(client, sent)
-            pipelines.LinkPipeline.send(<pipelines.LinkPipeline?>link, sent)
+            pipelines.UpstreamPipeline.send(<pipelines.UpstreamPipeline?>upstream, sent)
         trim(&self._keys)
         trim(&self._commands)
         return True

@@ -1,7 +1,4 @@
-"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover.
-
-An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
-"""
+"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover."""
 
 from __future__ import annotations
 
@@ -13,8 +10,8 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.link import Incarnation
 from shoal.node.server.plain.operation import Operation, Timeout, with_timeout
+from shoal.node.server.plain.upstream import Incarnation
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 
@@ -71,7 +68,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
     data = encode_command(argv)
     if not incarnations:
         requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
-        client.start(Operation(requests, merge, client.dedicated_links, may_block=True))
+        client.start(Operation(requests, merge, client.dedicated_upstreams, may_block=True))
     elif any(each.is_over or each.node.is_failing for each in incarnations):
         client.answer(nothing)
     else:
@@ -80,5 +77,8 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
         )
         client.start_on(
             operation,
-            [client.forwarding.pool.link_to(each.node, client.dedicated_links) for each in incarnations],
+            [
+                client.forwarding.pool.upstream_to(each.node, client.dedicated_upstreams)
+                for each in incarnations
+            ],
         )

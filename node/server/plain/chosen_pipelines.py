@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from shoal.node.implementation import IS_COMPILED
 
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.pipelines import ClientPipeline, LinkPipeline, Request, split_values
+    from shoal.node.server.native.pipelines import ClientPipeline, Request, UpstreamPipeline, split_values
 else:
-    from shoal.node.server.plain.pipelines import ClientPipeline, LinkPipeline, Request, split_values
+    from shoal.node.server.plain.pipelines import ClientPipeline, Request, UpstreamPipeline, split_values
 
-__all__ = ["ClientPipeline", "LinkPipeline", "Request", "split_values"]
+__all__ = ["ClientPipeline", "UpstreamPipeline", "Request", "split_values"]

@@ -1,28 +1,24 @@
 """Sends the requests of a client of the proxy, keeps their order, and decides which may be retried.
 
-How it arises: a node refuses a request that it cannot run now (a NACK), or the request's link breaks.
+How it arises: a node refuses a request that it cannot run now (a NACK), or the request's upstream breaks.
 Why it matters: a write must not run twice, a reply must not lie, and a slot's commands must run in order.
 The rules:
 
-1. While the routes stay the same, a slot's requests take one link, which keeps their order.
+1. While the routes stay the same, a slot's requests take one upstream, which keeps their order.
 2. When a route changes or a request is refused, the client *pauses*: it starts no command until all its
    requests are answered. It also pauses for a command that blocks or has no keys.
 3. Once none is in flight, the refused requests are retried in order. The primary has skipped all that were
    behind them, so none was overtaken. One that follows a redirect goes alone. Retries wait while the client
    has many unread replies.
-4. If a link breaks, its reads are retried. A write may have run or not, so its client is disconnected.
+4. If an upstream breaks, its reads are retried. A write may have run or not, so its client is disconnected.
 5. A request is retried with its user's present permissions, unless its client hung up while it waited.
 
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
 
-An *incarnation* is the time in which one process is a primary. A write of an earlier one may have been lost.
-A *link* is the proxy's connection to a primary, for one *identity*: a database, protocol and user.
-An *operation* is one command's requests. If it has a *fallback*, they are valid only on their link, as EXEC
-after WATCH is, and get that reply instead of another route. `HELD` is the NACK of a command that must wait,
-as in CLIENT PAUSE, and `BACKLOG` is the NACK for flow control. Neither times out.
-The *compiled loop* is the native fast path, which forwards simple commands without Python. A database above 0
-can live whole on one shard, the owner of its *home slot*.
+An *operation* is one command's requests. If it has a *fallback*, they are valid only on their upstream, as
+EXEC after WATCH is, and get that reply instead of another route. `HELD` is the NACK of a command that must
+wait, as in CLIENT PAUSE, and `FLOW_CONTROL` is the NACK for flow control. Neither times out.
 """
 
 from __future__ import annotations
@@ -44,13 +40,13 @@ from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.clients.nacks import HELD
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.backoff import MAX_DELAY_MS, Backoff
-from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request
+from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request, UpstreamPipeline
 from shoal.node.server.plain.client_eof import PROMPT_MS, ClientEof
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.link import BACKLOG, Identity, Incarnation, Link, Refusal
-from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
 from shoal.node.server.plain.receipts import Receipts
+from shoal.node.server.plain.upstream import FLOW_CONTROL, Incarnation, Refusal, SessionState, Upstream
+from shoal.node.server.plain.upstream_pool import UpstreamSet
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
 
@@ -59,16 +55,16 @@ _DIGEST = re.compile(rb"\$40\r\n([0-9a-f]{40})\r\n")
 _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
-"""A plain client must never see a redirect."""
-_NO_IDENTITY = Identity(-1, 0, False, ())
+"""A proxy client must never see a redirect."""
+_NO_SESSION_STATE = SessionState(-1, 0, False, ())
 _UNTRACKED = "it may miss invalidations"
 
 
 class Watch(NamedTuple):
-    """The slot of a client's watched keys, and the link on which it watches them."""
+    """The slot of a client's watched keys, and the upstream on which it watches them."""
 
     slot: int
-    link: Link
+    upstream: Upstream
 
 
 class PlainClient(ClientPipeline):
@@ -78,13 +74,13 @@ class PlainClient(ClientPipeline):
         super().__init__(session)
         self.forwarding = forwarding
         self._context = forwarding.context
-        self.dedicated_links = LinkSet(_NO_IDENTITY)
+        self.dedicated_upstreams = UpstreamSet(_NO_SESSION_STATE)
         """For commands that keep state on the primary, or would hold up other clients."""
-        self.default_links = self.dedicated_links
+        self.default_upstreams = self.dedicated_upstreams
         """For all other commands. Other clients share them, unless this one uses CLIENT TRACKING."""
         self.watch: Watch | None = None
-        self.tracked: Link | None = None
-        """The link on which CLIENT TRACKING is on. See `tracking.py`."""
+        self.tracked: Upstream | None = None
+        """The upstream on which CLIENT TRACKING is on. See `tracking.py`."""
         self.caching: bytes | None = None
         """The argument of a CLIENT CACHING that applies to the next command."""
         self.on_end: Callable[[], None] = lambda: None
@@ -99,103 +95,103 @@ class PlainClient(ClientPipeline):
         self._backoff = Backoff(self._context)
         self._eof = ClientEof(forwarding, session)
         self._request_bytes_at_eof = 0
-        self._interrupted_link: Link | None = None
+        self._interrupted_upstream: Upstream | None = None
 
-    # --- identity ----------------------------------------------------------------------------------
+    # --- session state -----------------------------------------------------------------------------
 
     def session_changed(self) -> None:
-        """Disable the fast path, so that Python checks the client's identity before its next command."""
+        """Disable the fast path, so that Python checks the client's session state before its next command."""
         self._may_have_changed = True
-        self.links = None
+        self.fast_path_upstreams = None
         if self.requests:
             self._interrupt_blocking()
 
     def _interrupt_blocking(self) -> None:
         """Unblock the client's blocking command after EOF or a change of user, until it has returned.
 
-        Closing its link instead could lose a popped element.
+        Closing its upstream instead could lose a popped element.
         """
         operation = self._first_operation
-        if operation and operation.timeout and (self._eof.is_at_eof or self.changed_identity()):
-            if self.in_flight and (link := cast(Link, self.requests[0].link)).remote_id:
-                self._interrupted_link = link
-                self.forwarding.pool.unblock(link)
+        if operation and operation.timeout and (self._eof.is_at_eof or self.changed_session_state()):
+            if self.in_flight and (upstream := cast(Upstream, self.requests[0].upstream)).remote_id:
+                self._interrupted_upstream = upstream
+                self.forwarding.pool.unblock(upstream)
             else:
                 self._shorten_timeout(self.requests[0], operation.timeout)
-            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
+            self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
 
-    def changed_identity(self) -> Identity | None:
-        """Return the client's identity if it differs from that of its links.
+    def changed_session_state(self) -> SessionState | None:
+        """Return the client's session state if it differs from that of its upstreams.
 
-        Also updates `home_slot`: the slot that routes all keys of an unsharded database, or -1.
+        Also updates `database_slot`: the slot that routes all keys of an unsharded database, or -1.
         """
         if not self._may_have_changed:
             return None
         session = self.session
         user = (session.user.name, *describe_permissions(session.user))
-        identity = Identity(session.db.index, session.resp, session.no_touch, user)
-        is_whole = identity.database or self.forwarding.routes.is_single_shard
-        self.home_slot = home_slot(identity.database) if is_whole else -1
-        self._may_have_changed = identity != self.default_links.identity
-        return identity if self._may_have_changed else None
+        session_state = SessionState(session.db.index, session.resp, session.no_touch, user)
+        is_unsharded = session_state.database or self.forwarding.routes.is_single_shard
+        self.database_slot = home_slot(session_state.database) if is_unsharded else -1
+        self._may_have_changed = session_state != self.default_upstreams.session_state
+        return session_state if self._may_have_changed else None
 
     def enable_fast_path(self) -> None:
-        """Let the compiled loop forward the next commands, if the client's state allows it."""
-        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_identity()):
-            self.links = cast(dict[object, LinkPipeline], self.default_links.by_node)
+        """Let the compiled fast path forward the next commands, if the client's state allows it."""
+        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_session_state()):
+            self.fast_path_upstreams = cast(dict[object, UpstreamPipeline], self.default_upstreams.by_node)
             may_block = self.tracked is None and not self._eof.is_at_eof
-            self.blocking_links = (
-                cast(dict[object, LinkPipeline], self.dedicated_links.by_node) if may_block else None
+            self.fast_path_blocking_upstreams = (
+                cast(dict[object, UpstreamPipeline], self.dedicated_upstreams.by_node) if may_block else None
             )
 
-    def switch_links(self, identity: Identity) -> None:
-        """Move the client to links with this identity. Nothing may be in flight: it could be overtaken."""
-        self._close_dedicated_links(in_order=self.session.unreceived_pops is None)
-        self._interrupted_link = None
-        self.links = None
-        former = self.dedicated_links
-        self.dedicated_links = LinkSet(identity)
-        self.default_links = self.forwarding.pool.shared(identity)
+    def switch_upstreams(self, session_state: SessionState) -> None:
+        """Move the client to upstreams with this session state. A request in flight could be overtaken."""
+        self._close_dedicated_upstreams(in_order=self.session.unreceived_pops is None)
+        self._interrupted_upstream = None
+        self.fast_path_upstreams = None
+        former = self.dedicated_upstreams
+        self.dedicated_upstreams = UpstreamSet(session_state)
+        self.default_upstreams = self.forwarding.pool.shared(session_state)
         for operation in filter(None, map(_operation_of, self.requests)):
-            if operation.links is former:
-                operation.links = self.dedicated_links
+            if operation.upstreams is former:
+                operation.upstreams = self.dedicated_upstreams
         session = self.session
-        self.dedicated_links.on_push = lambda link, data: session.send_bytes(data)
+        self.dedicated_upstreams.on_push = lambda upstream, data: session.send_bytes(data)
 
-    def track_on(self, link: Link | None) -> None:
-        """Send all commands over `link` for CLIENT TRACKING, or with None stop. Nothing may be in flight."""
-        self.tracked = link
+    def track_on(self, upstream: Upstream | None) -> None:
+        """Send all commands over `upstream` for CLIENT TRACKING, or stop. Nothing may be in flight."""
+        self.tracked = upstream
         self.caching = None
         watchers = self.forwarding.route_watchers
         self.session_changed()
-        if link is None:
-            self.default_links = self.forwarding.pool.shared(self.dedicated_links.identity)
-            self.dedicated_links.on_close = lambda _: None
+        if upstream is None:
+            self.default_upstreams = self.forwarding.pool.shared(self.dedicated_upstreams.session_state)
+            self.dedicated_upstreams.on_close = lambda _: None
             watchers.pop(self._check_tracking, None)
         else:
-            self.default_links = self.dedicated_links
-            self.dedicated_links.on_close = lambda _: self._check_tracking()
+            self.default_upstreams = self.dedicated_upstreams
+            self.dedicated_upstreams.on_close = lambda _: self._check_tracking()
             watchers[self._check_tracking] = None
             self._check_tracking()
 
     def _check_tracking(self) -> None:
-        """Disconnect the client unless its tracking link still leads to all keys of its database."""
-        link = cast(Link, self.tracked)
+        """Disconnect the client unless its tracking upstream still leads to all keys of its database."""
+        upstream = cast(Upstream, self.tracked)
         routes = self.forwarding.routes
-        database = self.dedicated_links.identity.database
-        is_whole = database or routes.is_single_shard
-        if link.is_closed or not is_whole or routes.owners[home_slot(database)] is not link.node:
+        database = self.dedicated_upstreams.session_state.database
+        is_unsharded = database or routes.is_single_shard
+        if upstream.is_closed or not is_unsharded or routes.owners[home_slot(database)] is not upstream.node:
             self.disconnect(_UNTRACKED)
 
     @property
-    def nearest_slot(self) -> int:
+    def keyless_slot(self) -> int:
         """A slot of the shard that runs the client's commands without keys."""
-        return self.home_slot if self.home_slot >= 0 else self.forwarding.routes.nearest_slot
+        return self.database_slot if self.database_slot >= 0 else self.forwarding.routes.nearest_slot
 
     @property
     def slot_of_each_shard(self) -> list[int]:
         """One slot of each shard that has keys of the client's database."""
-        return [self.home_slot] if self.home_slot >= 0 else self.forwarding.routes.slot_of_each_shard
+        return [self.database_slot] if self.database_slot >= 0 else self.forwarding.routes.slot_of_each_shard
 
     # --- starting ----------------------------------------------------------------------------------
 
@@ -205,11 +201,11 @@ class PlainClient(ClientPipeline):
         for request in operation.requests:
             self._route(request)
 
-    def start_on(self, operation: Operation, links: list[Link]) -> None:
-        """`start` with a given link for each request."""
+    def start_on(self, operation: Operation, upstreams: list[Upstream]) -> None:
+        """`start` with a given upstream for each request."""
         self._enqueue(operation)
-        for request, link in zip(operation.requests, links, strict=True):
-            self._send(request, link)
+        for request, upstream in zip(operation.requests, upstreams, strict=True):
+            self._send(request, upstream)
 
     def pops_received(self, count: int) -> None:
         """Tell the primaries that the client has received its oldest `count` pops (`at-least-once-pops`)."""
@@ -239,29 +235,33 @@ class PlainClient(ClientPipeline):
                 request, _NO_OWNER if error.startswith((HELD, *_REDIRECTS)) else Refusal(error)
             )
         else:
-            self._send(request, self._link_for(request, node))
+            self._send(request, self._upstream_for(request, node))
 
-    def _link_for(self, request: Request, node: Node) -> Link:
+    def _upstream_for(self, request: Request, node: Node) -> Upstream:
         operation = _operation_of(request)
-        return self.forwarding.pool.link_to(node, (operation and operation.links) or self.default_links)
+        return self.forwarding.pool.upstream_to(
+            node, (operation and operation.upstreams) or self.default_upstreams
+        )
 
-    def _send(self, request: Request, link: Link, *, asking: bool = False) -> None:
-        """Send a request, after the commands that prepare its link: SCRIPT LOAD, CACHING and ASKING."""
-        if link.incarnation is None and not link.requests:
-            self.forwarding.retry_at(self.session.steady_ms + PROMPT_MS, link.note_delay)
-            link.stop_timer = self.forwarding.cancel
+    def _send(self, request: Request, upstream: Upstream, *, asking: bool = False) -> None:
+        """Send a request, after the commands that prepare its upstream: SCRIPT LOAD, CACHING and ASKING."""
+        if upstream.incarnation is None and not upstream.requests:
+            self.forwarding.call_at(self.session.steady_ms + PROMPT_MS, upstream.note_delay)
+            upstream.stop_timer = self.forwarding.cancel
         if (operation := _operation_of(request)) is not None and operation.scripts:
-            self.forwarding.scripts.provide(link, operation.scripts)
-        elif operation is None:  # the compiled loop has sent it first, on a link that had its scripts
-            self.forwarding.scripts.provide(link, _DIGEST.findall(request.data))
+            self.forwarding.scripts.provide(upstream, operation.scripts)
+        elif (
+            operation is None
+        ):  # the compiled fast path has sent it first, on an upstream that had its scripts
+            self.forwarding.scripts.provide(upstream, _DIGEST.findall(request.data))
         if operation and operation.timeout and (self._eof.is_at_eof or request in self._refusals):
             self._shorten_timeout(request, operation.timeout)
         if self.caching is not None:  # a command of the proxy's own may have used it up
-            link.send_internal(b"CLIENT", b"CACHING", self.caching)
+            upstream.send_internal(b"CLIENT", b"CACHING", self.caching)
         if asking:
-            link.send_internal(b"ASKING")
+            upstream.send_internal(b"ASKING")
         self._refusals.pop(request, None)
-        link.send(request)
+        upstream.send(request)
 
     def _shorten_timeout(self, request: Request, timeout: Timeout) -> None:
         """Rewrite a blocking request with the rest of its timeout. After EOF, that is a millisecond."""
@@ -297,7 +297,9 @@ class PlainClient(ClientPipeline):
         if self._eof.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
             self._abandon()
         elif (
-            request.reply == _UNBLOCKED and self._interrupted_link and request.link is self._interrupted_link
+            request.reply == _UNBLOCKED
+            and self._interrupted_upstream
+            and request.upstream is self._interrupted_upstream
         ):
             request.reply = None
             request.operation = operation
@@ -350,11 +352,11 @@ class PlainClient(ClientPipeline):
     # --- retrying ----------------------------------------------------------------------------------
 
     def request_refused(self, request: Request, refusal: Refusal) -> None:
-        """Retry or fail a request that its link will not answer. It has not run, or it only reads.
+        """Retry or fail a request that its upstream will not answer. It has not run, or it only reads.
 
-        A client that tracks keys on that link is disconnected, because it may miss invalidations.
+        A client that tracks keys on that upstream is disconnected, because it may miss invalidations.
         """
-        if request.link is self.tracked:
+        if request.upstream is self.tracked:
             self.disconnect(_UNTRACKED)
             return
         self.in_flight -= 1
@@ -368,7 +370,7 @@ class PlainClient(ClientPipeline):
 
     def _queue_for_retry(self, request: Request, refusal: Refusal) -> None:
         self._refusals[request] = refusal
-        if refusal is BACKLOG and request is self._backoff.request:
+        if refusal is FLOW_CONTROL and request is self._backoff.request:
             self._backoff.request = None  # a delay would put it behind all others again
         self._eof.has_waited |= self._is_wait(refusal)
         self.pause()
@@ -386,7 +388,7 @@ class PlainClient(ClientPipeline):
 
     def _schedule_retry(self) -> None:
         due_ms = self._backoff.next_attempt_ms(self.requests[0], self.request_bytes)
-        self.forwarding.retry_at(due_ms, self.retry)
+        self.forwarding.call_at(due_ms, self.retry)
 
     def retry(self) -> None:
         """Resend the refused requests in order, or fail them if the first has timed out."""
@@ -400,28 +402,32 @@ class PlainClient(ClientPipeline):
             return
         if sum(len(request.reply or b"") for request in self.requests) > MAX_UNSENT_BYTES:
             waiting = list(takewhile(lambda request: request.reply is None, self.requests))
-        if refusal is BACKLOG:
+        if refusal is FLOW_CONTROL:
             del waiting[self.window :]  # the large replies have shrunk it
         self._backoff.attempts += 1
-        if (identity := self.changed_identity()) is not None or self._interrupted_link is not None:
-            self.switch_links(identity or self.dedicated_links.identity)
-            if not self.requests:  # it was tracking on the old links
+        if (
+            session_state := self.changed_session_state()
+        ) is not None or self._interrupted_upstream is not None:
+            self.switch_upstreams(session_state or self.dedicated_upstreams.session_state)
+            if not self.requests:  # it was tracking on the old upstreams
                 return
         if refusal.node is not None and not refusal.node.is_failing and _fallback_of(first) is None:
-            self._send(first, self._link_for(first, refusal.node), asking=refusal.error.startswith(b"ASK "))
+            self._send(
+                first, self._upstream_for(first, refusal.node), asking=refusal.error.startswith(b"ASK ")
+            )
             return
         self._resend(waiting)
 
     def _resend(self, waiting: list[Request]) -> None:
-        """Route the requests anew. One with a fallback stays on its link, or else gets that reply."""
+        """Route the requests anew. One with a fallback stays on its upstream, or else gets that reply."""
         for request in waiting:
             if (fallback := _fallback_of(request)) is None:
                 self._route(request)
-            elif cast(Link, request.link).is_closed:
+            elif cast(Upstream, request.upstream).is_closed:
                 del self._refusals[request]
                 request.reply = fallback
             else:
-                self._send(request, cast(Link, request.link))
+                self._send(request, cast(Upstream, request.upstream))
         if waiting[0].reply is not None:
             self.pass_replies()
 
@@ -432,7 +438,7 @@ class PlainClient(ClientPipeline):
             return False
         if is_behind := self.session.out_bytes > MAX_UNSENT_BYTES:
             self._backoff.restart_timeout()
-            self.forwarding.retry_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
+            self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
         return not is_behind
 
     def _reply_if_expired(self, request: Request, refusal: Refusal) -> bytes | None:
@@ -474,14 +480,18 @@ class PlainClient(ClientPipeline):
 
         A client that has timed out may repeat its command elsewhere, so a delayed request must not run later.
         It is dropped if its first request can be withdrawn, and has had to wait for a primary or was
-        unanswered for `PROMPT_MS`. A link that has just begun to open, or unread replies, excuse the latter.
-        A blocking command is unblocked, so it takes only what is there. If that is impossible, as for WAIT,
-        the client is dropped too. `client_eof.py` has all the rules.
+        unanswered for `PROMPT_MS`. An upstream that has just begun to open, or unread replies, excuse the
+        latter. A blocking command is unblocked, so it takes only what is there. If that is impossible, as for
+        WAIT, the client is dropped too. `client_eof.py` has all the rules.
         """
         operation = self._first_operation
-        self.blocking_links = None
-        has_new_link = any(each.link and cast(Link, each.link).is_new for each in self.requests)
-        self._eof.input_ended(is_stuck=bool(self.requests) and not (has_new_link or self.session.out_bytes))
+        self.fast_path_blocking_upstreams = None
+        has_new_upstream = any(
+            each.upstream and cast(Upstream, each.upstream).is_new for each in self.requests
+        )
+        self._eof.input_ended(
+            is_stuck=bool(self.requests) and not (has_new_upstream or self.session.out_bytes)
+        )
         self._request_bytes_at_eof = self.request_bytes
         is_uninterruptible = operation and operation.may_block and operation.timeout is None
         if is_uninterruptible or (self._eof.forbids_sending and self._can_withdraw()):
@@ -491,12 +501,14 @@ class PlainClient(ClientPipeline):
             self._watch_progress()
 
     def _can_withdraw(self) -> bool:
-        """Whether its first request has yet to leave, or may be waiting on a link that ends with it."""
+        """Whether its first request has yet to leave, or may be waiting on an upstream that ends with it."""
         if not self.requests:
             return False
         first = self.requests[0]
-        link = first.link
-        if first in self._refusals or (link and (link.incarnation is None or link is self.tracked)):
+        upstream = first.upstream
+        if first in self._refusals or (
+            upstream and (upstream.incarnation is None or upstream is self.tracked)
+        ):
             return True
         operation = _operation_of(first)
         return operation is not None and (operation.may_block or operation.fallback is not None)
@@ -506,7 +518,7 @@ class PlainClient(ClientPipeline):
         if self._eof.has_stalled(self.requests[0] if self._can_withdraw() else None):
             self._abandon()
         else:
-            self.forwarding.retry_at(self.session.steady_ms + PROMPT_MS, self._watch_progress)
+            self.forwarding.call_at(self.session.steady_ms + PROMPT_MS, self._watch_progress)
 
     def end_if_abandoned(self) -> bool:
         """Drop the client if it has hung up while a command was waiting. Returns whether it has."""
@@ -516,7 +528,7 @@ class PlainClient(ClientPipeline):
 
     def _abandon(self) -> None:
         self.disconnect("it has hung up while a command was waiting")
-        self._close_dedicated_links(in_order=False)
+        self._close_dedicated_upstreams(in_order=False)
 
     def outcome_unknown(self, reason: str) -> None:
         """Disconnect the client, because its write may or may not have run."""
@@ -533,12 +545,12 @@ class PlainClient(ClientPipeline):
             session.close_after_reply()
 
     def end(self) -> None:
-        """Release the client's requests and links, once its connection is closed."""
+        """Release the client's requests and upstreams, once its connection is closed."""
         in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
         self._drop_requests()
         if self.tracked is not None:
             self.track_on(None)
-        self._close_dedicated_links(in_order=in_order)
+        self._close_dedicated_upstreams(in_order=in_order)
         self.on_end()
         self.on_end = lambda: None
         self.session.forwarding = None
@@ -549,8 +561,8 @@ class PlainClient(ClientPipeline):
         for request in self.requests:
             request.client = None
             request.operation = None
-            if request.link is not None:
-                cast(Link, request.link).withdraw(request)
+            if request.upstream is not None:
+                cast(Upstream, request.upstream).withdraw(request)
         for timer in (self.retry, self.drained, self._interrupt_blocking, self._watch_progress):
             self.forwarding.cancel(timer)
         self.requests.clear()
@@ -558,18 +570,18 @@ class PlainClient(ClientPipeline):
         self.in_flight = 0
         self.is_paused = False
 
-    def _close_dedicated_links(self, *, in_order: bool) -> None:
-        for link in list(self.dedicated_links.by_node.values()):
-            link.close("its client has gone", in_order=in_order)
+    def _close_dedicated_upstreams(self, *, in_order: bool) -> None:
+        for upstream in list(self.dedicated_upstreams.by_node.values()):
+            upstream.close("its client has gone", in_order=in_order)
 
 
 def _operation_of(request: Request) -> Operation | None:
-    """Return a request's operation. For a blocking command of the compiled loop, create it on first use."""
+    """Return a request's operation. For a blocking command of the fast path, create it on first use."""
     if request.sent_ms is not None and (client := cast(PlainClient | None, request.client)) is not None:
         argv = list(map(merges.text, merges.elements(request.data)))
         timeout = timeout_for(client.session, client.forwarding.table.find(argv), argv, request.sent_ms)
         request.operation = Operation(
-            [request], links=client.dedicated_links, timeout=timeout, may_block=bool(timeout)
+            [request], upstreams=client.dedicated_upstreams, timeout=timeout, may_block=bool(timeout)
         )
         request.sent_ms = None
     return cast(Operation | None, request.operation)

@@ -1,12 +1,12 @@
-"""Decides what becomes of a plain client's commands after its EOF.
+"""Decides what becomes of a proxy client's commands after its EOF.
 
 How it arises: a client times out, closes its connection, and repeats its call on another. Or it closes only
 its output after a pipeline, and reads on. Both send the same EOF.
 Why it matters: the first one's call would run once for each attempt. The second one needs all its replies.
 The rule is that of one server: after EOF, commands go on until one has to *wait*. That one never runs, nor
 does any behind it. A command waits if its slot has no primary, or if a primary NACKs it and names no
-other node. It has also waited if its proxy hung for long enough to fail. To follow a redirect, to open a
-link or to be NACKed with a link's backlog is no wait.
+other node. It has also waited if its proxy hung for long enough to fail. To follow a redirect, to open an
+upstream or to be NACKed with an upstream's backlog is no wait.
 
 A node that is silent tells nothing, so there the clock decides:
 
@@ -15,8 +15,7 @@ A node that is silent tells nothing, so there the clock decides:
 - After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
 - Neither clock runs while replies wait for the client to read them.
 
-A *plain client* has no cluster support, and uses this node as its proxy. A *link* is the proxy's connection
-to a node. A *NACK* is a primary's reply that it has not run a command.
+A *NACK* is a primary's reply that it has not run a command.
 """
 
 from __future__ import annotations
@@ -72,7 +71,7 @@ class ClientEof:
             self.is_late = False
             self._resumes_ms = now_ms + PROMPT_MS
         if is_early := now_ms < self._resumes_ms:
-            self._forwarding.retry_at(self._resumes_ms, then)
+            self._forwarding.call_at(self._resumes_ms, then)
         return is_early
 
     @property

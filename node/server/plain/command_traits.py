@@ -1,8 +1,4 @@
-"""How the proxy must treat a command, derived from the command's declaration.
-
-A *dedicated link* is a connection from the proxy to a node that no other client shares.
-The *compiled loop* is the native fast path, which forwards simple commands without Python.
-"""
+"""How the proxy must treat a command, derived from the command's declaration."""
 
 from __future__ import annotations
 
@@ -30,10 +26,10 @@ def refusal_of(entry: CommandEntry) -> str | None:
     return f"ERR '{spec.full_name}' is not available on the plain port. {advice}"
 
 
-def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
+def may_be_queued(entry: CommandEntry, *, is_unsharded: bool) -> bool:
     """Whether a command may be in a transaction, which runs on one primary.
 
-    `is_whole` means that this primary has all keys of the database.
+    `is_unsharded` means that this primary has all keys of the database.
 
     Refused are the commands that change the client's connection to the proxy (`ENTRY`, subscriptions), those
     that must reach all nodes or shards, and those for which one shard's reply would be incomplete.
@@ -45,7 +41,7 @@ def may_be_queued(entry: CommandEntry, *, is_whole: bool) -> bool:
         return False
     if place is RunsOn.ENTRY or entry.spec.name == "FLUSHALL":
         return False
-    return is_whole or not entry.spec.needs_whole_database
+    return is_unsharded or not entry.spec.needs_whole_database
 
 
 def changes_functions(entry: CommandEntry) -> bool:
@@ -53,18 +49,18 @@ def changes_functions(entry: CommandEntry) -> bool:
 
 
 def is_blocking(entry: CommandEntry, argv: Sequence[bytes]) -> bool:
-    """Whether a command may block. As in the compiled loop, its options are not parsed."""
+    """Whether a command may block. As in the compiled fast path, its options are not parsed."""
     if entry.spec.name in ("XREAD", "XREADGROUP"):
         return b"block" in (word.lower() for word in argv)
     return bool(entry.flag_bits & _BLOCKING)
 
 
-def needs_dedicated_link(entry: CommandEntry) -> bool:
+def needs_dedicated_upstream(entry: CommandEntry) -> bool:
     """Whether a command may take long, or must not wait behind others. See also `is_blocking`.
 
-    On a shared link, a slow command such as MIGRATE or FUNCTION LOAD would hold up other clients. One that is
-    allowed during a busy script, such as SCRIPT KILL, could be stuck behind that script.
-    Other commands with keys share a link. Those without keys count as slow, except for the quick groups
+    On a shared upstream, a slow command such as MIGRATE or FUNCTION LOAD would hold up other clients. One
+    that is allowed during a busy script, such as SCRIPT KILL, could be stuck behind that script. Other
+    commands with keys share an upstream. Those without keys count as slow, except for the quick groups
     (PUBLISH), those that need no data, and those that cover all slots of a database (DBSIZE).
     """
     spec = entry.spec
@@ -79,7 +75,7 @@ def needs_dedicated_link(entry: CommandEntry) -> bool:
 
 
 def is_simple(entry: CommandEntry) -> bool:
-    """Whether it is always sent as it is, to the owner of its keys. The compiled loop forwards only those."""
+    """Whether a command always goes unchanged to the owner of its keys, as the fast path requires."""
     is_ordinary = entry.is_direct and not entry.spec.flags & (Flag.BLOCKING | Flag.ASKING)
     return is_ordinary and entry.names_keys and refusal_of(entry) is None
 

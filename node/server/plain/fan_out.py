@@ -6,8 +6,6 @@ The rule: a node is left out only if the cluster has marked it as failed, or its
 asked until it replies. A best-effort fan-out asks once, waits for at most `BEST_EFFORT_MS`, and says which
 nodes are missing.
 Why it ends: a silent node is marked as failed, or else it is missing once that should have happened.
-
-A *link* is the proxy's connection to a node.
 """
 
 from __future__ import annotations
@@ -25,24 +23,24 @@ from shoal.node.server.plain.backoff import MAX_DELAY_MS
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.link import Identity, Link, Refusal
-from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.upstream import Refusal, SessionState, Upstream
+from shoal.node.server.plain.upstream_pool import UpstreamSet
 
 BEST_EFFORT_MS = 1000
 ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
-"""For links whose commands the proxy has checked in full."""
+"""For upstreams whose commands the proxy has checked in full."""
 _LACKS_PARTS = b"-ERR unknown command 'PLAIN-PART'"
 
 
-def part_of(argv: Sequence[bytes]) -> bytes:
+def encode_node_local(argv: Sequence[bytes]) -> bytes:
     """Wrap a command in PLAIN-PART, so that a node runs it only for itself."""
     return encode_command([b"PLAIN-PART", *argv])
 
 
-def new_links(resp: int, *, is_shared: bool = False) -> LinkSet:
-    """Return an empty set of links with all permissions, in database 0 and this version of RESP."""
-    return LinkSet(Identity(0, resp, False, ALL_PERMISSIONS), is_shared=is_shared)
+def unrestricted_upstreams(resp: int, *, is_shared: bool = False) -> UpstreamSet:
+    """Return an empty set of upstreams with all permissions, in database 0 and this version of RESP."""
+    return UpstreamSet(SessionState(0, resp, False, ALL_PERMISSIONS), is_shared=is_shared)
 
 
 def members(forwarding: Forwarding) -> list[Node]:
@@ -59,19 +57,19 @@ def may_be_alive(node: Node) -> bool:
 
 
 class NodeRequest(ClientPipeline):
-    """Sends a request on a link, and calls `on_end` with its reply, or with None if it may be retried.
+    """Sends a request on an upstream, and calls `on_end` with its reply, or with None if it may be retried.
 
     It has its own queue, so that no client has to wait for it.
     """
 
-    def __init__(self, link: Link, data: bytes, on_end: Callable[[bytes | None], None]) -> None:
-        super().__init__(link.session)
-        self.asked_ms = link.session.steady_ms
+    def __init__(self, upstream: Upstream, data: bytes, on_end: Callable[[bytes | None], None]) -> None:
+        super().__init__(upstream.session)
+        self.asked_ms = upstream.session.steady_ms
         self._on_end = on_end
         request = Request(data, 0, False)
         request.operation = Operation([])
         self.add(request)
-        link.send(request)
+        upstream.send(request)
 
     def part_answered(self, request: Request) -> None:
         self._on_end(request.reply)
@@ -91,7 +89,7 @@ class FanOut:
     def __init__(
         self,
         forwarding: Forwarding,
-        links: LinkSet,
+        upstreams: UpstreamSet,
         data: bytes,
         is_wanted: Callable[[Node], bool] = lambda node: True,
         *,
@@ -100,7 +98,7 @@ class FanOut:
     ) -> None:
         """Prepare to send `data`. A primary that lacks PLAIN-PART gets `legacy_request` instead."""
         self._forwarding = forwarding
-        self._links = links
+        self._upstreams = upstreams
         self._is_wanted = is_wanted
         self._data = data
         self._legacy_request = legacy_request
@@ -162,7 +160,7 @@ class FanOut:
         if is_complete:
             self._end()
         else:
-            self._forwarding.retry_at(now_ms + MAX_DELAY_MS, self._poll)
+            self._forwarding.call_at(now_ms + MAX_DELAY_MS, self._poll)
 
     @property
     def _timeout_ms(self) -> int:
@@ -172,13 +170,13 @@ class FanOut:
 
     def _ask(self, node: Node, data: bytes) -> None:
         """Send the request to a node. A best-effort fan-out skips a node with an overdue reply."""
-        link = self._forwarding.pool.link_to(node, self._links)
+        upstream = self._forwarding.pool.upstream_to(node, self._upstreams)
         self._asked.add(node)
-        first = link.requests[0].client if link.requests else None
+        first = upstream.requests[0].client if upstream.requests else None
         is_overdue = isinstance(first, NodeRequest) and first.asked_ms + BEST_EFFORT_MS <= self.began_ms
         if not (self._is_best_effort and is_overdue):
             self._awaited.add(node)
-            NodeRequest(link, data, partial(self._record_reply, node))
+            NodeRequest(upstream, data, partial(self._record_reply, node))
 
     def _record_reply(self, node: Node, reply: bytes | None) -> None:
         """Store a node's reply. None stands for a failure, after which the timer asks again."""

@@ -1,7 +1,4 @@
-"""What all clients of a node's proxy share: routes, links (connections to nodes), scripts and a timer.
-
-The *compiled loop* is the native fast path, which forwards simple commands without Python.
-"""
+"""What all clients of a node's proxy share: routes, upstreams (connections to nodes), scripts and a timer."""
 
 from __future__ import annotations
 
@@ -12,9 +9,9 @@ from shoal.cluster.state.view import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.jobs.schedule import NEVER, NOW
-from shoal.node.server.plain.link_pool import LinkPool
 from shoal.node.server.plain.routes import Routes
 from shoal.node.server.plain.script_registry import ScriptRegistry
+from shoal.node.server.plain.upstream_pool import UpstreamPool
 from shoal.node.server.state.client_state import Forwarded
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
@@ -31,7 +28,7 @@ class Forwarding:
         self.blocked = blocked
         self.table = table
         self.routes = Routes(context)
-        self.pool = LinkPool(context, default_user)
+        self.pool = UpstreamPool(context, default_user)
         self.scripts = ScriptRegistry()
         self.route_watchers: dict[Callable[[], None], None] = {}
         self.retry_ms = NEVER
@@ -42,7 +39,7 @@ class Forwarding:
         self._members: list[tuple[Node, bool, bool, str]] = []
 
     def follow_cluster(self) -> None:
-        """Update the links and routes. Call this after each change of the topology, and on each tick."""
+        """Update the upstreams and routes. Call this after each change of the topology, and on each tick."""
         if (cluster := self.context.cluster) is not None:
             self._detect_own_stall()
         nodes = () if cluster is None else cluster.view.nodes.values()
@@ -59,7 +56,7 @@ class Forwarding:
         self.pool.sweep()
 
     def disable_fast_path(self) -> None:
-        """Make Python check each client's next command, instead of letting the compiled loop forward it."""
+        """Make Python check each client's next command, instead of the compiled fast path."""
         for session in self.context.sessions.values():
             if session.forwarding is not None:
                 session.forwarding.session_changed()
@@ -73,15 +70,15 @@ class Forwarding:
 
     def _routes_changed(self) -> None:
         """Pause the clients with requests on the old routes, and retry refused requests at once."""
-        for request in [request for link in self.pool.links for request in link.requests]:
+        for request in [request for upstream in self.pool.upstreams for request in upstream.requests]:
             if request.client is not None:
                 cast(Forwarded, request.client).pause()
         for retry in self._retries:
-            self.retry_at(NOW, retry)
+            self.call_at(NOW, retry)
         for watcher in list(self.route_watchers):
             watcher()
 
-    def retry_at(self, due_ms: int, retry: Callable[[], None]) -> None:
+    def call_at(self, due_ms: int, retry: Callable[[], None]) -> None:
         """Schedule a callback, or reschedule it. It runs early if the routes change."""
         self._retries[retry] = due_ms
         self.retry_ms = min(self.retry_ms, due_ms)

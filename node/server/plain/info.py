@@ -14,9 +14,9 @@ from shoal.node.server.monitoring import cluster_info
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.fan_out import FanOut, may_be_alive, members, part_of
-from shoal.node.server.plain.link_pool import LinkSet
+from shoal.node.server.plain.fan_out import FanOut, encode_node_local, may_be_alive, members
 from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.upstream_pool import UpstreamSet
 from shoal.node.server.state.command_entry import CommandEntry
 
 _POLICY = re.compile(r"maxmemory_policy:[\w-]+")
@@ -54,8 +54,8 @@ class _Totals(FanOut):
 
 
 class ClusterInfo:
-    def __init__(self, links: LinkSet) -> None:
-        self._links = links
+    def __init__(self, upstreams: UpstreamSet) -> None:
+        self._upstreams = upstreams
         self._latest: _Totals | None = None
 
     def ask(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -66,20 +66,24 @@ class ClusterInfo:
             client.answer(encode(entry.handler(client.session, b"server"), client.session.resp))
             return
         if not cluster_info.needs_all_nodes(wanted):
-            client.start(Operation([Request(data, client.nearest_slot, False)]))
+            client.start(Operation([Request(data, client.keyless_slot, False)]))
             return
         totals = None if wanted else self._recent(client)
         if totals is None:
             is_quick = "keysizes" not in wanted  # that scans all keys
-            links = self._links if is_quick else client.dedicated_links
+            upstreams = self._upstreams if is_quick else client.dedicated_upstreams
             totals = _Totals(
-                client.forwarding, links, part_of(argv), is_best_effort=is_quick, legacy_request=data
+                client.forwarding,
+                upstreams,
+                encode_node_local(argv),
+                is_best_effort=is_quick,
+                legacy_request=data,
             )
         if not wanted:
             self._latest = totals
         merge = totals.merge
         totals.then(
-            client, lambda: client.start(Operation([Request(data, client.nearest_slot, False)], merge))
+            client, lambda: client.start(Operation([Request(data, client.keyless_slot, False)], merge))
         )
 
     def _recent(self, client: PlainClient) -> _Totals | None:

@@ -1,9 +1,7 @@
-"""MONITOR for a plain client. Each node shows the commands of its own clients, and those of scripts.
+"""MONITOR for a proxy client. Each node shows the commands of its own clients, and those of scripts.
 
-Like a subscriber, the client is disconnected when it could miss some: if a link breaks or a node appears.
-
-A *plain client* has no cluster support, and uses this node as its proxy. A *link* is the proxy's connection
-to a node.
+Like a subscriber, the client is disconnected when it could miss some: if an upstream breaks or a node
+appears.
 """
 
 from __future__ import annotations
@@ -13,29 +11,38 @@ from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.fan_out import BEST_EFFORT_MS, FanOut, may_be_alive, members, new_links, part_of
-from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.fan_out import (
+    BEST_EFFORT_MS,
+    FanOut,
+    encode_node_local,
+    may_be_alive,
+    members,
+    unrestricted_upstreams,
+)
+from shoal.node.server.plain.upstream import Upstream
 
 
 class Monitor:
     def __init__(self, client: PlainClient, monitors: Monitors) -> None:
         self._client = client
         self._monitors = monitors
-        self._links = new_links(3)
-        self._links.on_push = self._pushed
-        self._links.on_close = lambda link: self._fail()
+        self._upstreams = unrestricted_upstreams(3)
+        self._upstreams.on_push = self._pushed
+        self._upstreams.on_close = lambda upstream: self._fail()
         self._is_on = False
 
     def start(self, argv: Arguments) -> None:
         """Start MONITOR on all other nodes, and reply once they have confirmed it."""
-        fan_out = FanOut(self._client.forwarding, self._links, part_of(argv), lambda node: not node.is_myself)
+        fan_out = FanOut(
+            self._client.forwarding, self._upstreams, encode_node_local(argv), lambda node: not node.is_myself
+        )
         fan_out.then(self._client, lambda: self._confirm(fan_out))
 
     def end(self) -> None:
         self._is_on = False
         self._monitors.remove(self._client.session)
-        for link in list(self._links.by_node.values()):
-            link.close("its client has gone")
+        for upstream in list(self._upstreams.by_node.values()):
+            upstream.close("its client has gone")
 
     def _confirm(self, fan_out: FanOut) -> None:
         error = fan_out.failure or next(filter(merges.is_error, fan_out.replies.values()), None)
@@ -53,16 +60,18 @@ class Monitor:
     def _check_members(self) -> None:
         """Check periodically that every live node is monitored. If one is not, disconnect the client."""
         forwarding = self._client.forwarding
-        links = self._links.by_node
-        if any(may_be_alive(node) and not (node.is_myself or node in links) for node in members(forwarding)):
+        upstreams = self._upstreams.by_node
+        if any(
+            may_be_alive(node) and not (node.is_myself or node in upstreams) for node in members(forwarding)
+        ):
             self._fail()
         elif self._is_on:
-            forwarding.retry_at(self._client.session.steady_ms + BEST_EFFORT_MS, self._check_members)
+            forwarding.call_at(self._client.session.steady_ms + BEST_EFFORT_MS, self._check_members)
 
     def _fail(self) -> None:
         if self._is_on:
             self._client.disconnect("it may have missed commands")
 
-    def _pushed(self, link: Link, data: bytes) -> None:
+    def _pushed(self, upstream: Upstream, data: bytes) -> None:
         if self._is_on and not self._client.session.closing:
             self._client.session.send_bytes(merges.elements(data)[0])

@@ -1,9 +1,4 @@
-"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts.
-
-A *dedicated link* is a connection from the proxy to a node that no other client shares.
-A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
-`part_of` wraps a command in PLAIN-PART, so that a node answers only for itself.
-"""
+"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts."""
 
 from __future__ import annotations
 
@@ -22,10 +17,10 @@ from shoal.node.server.plain import command_traits, merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
-from shoal.node.server.plain.fan_out import FanOut, members, new_links, part_of
+from shoal.node.server.plain.fan_out import FanOut, encode_node_local, members, unrestricted_upstreams
 from shoal.node.server.plain.forwarding import Forwarding
-from shoal.node.server.plain.link import renamed
 from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.upstream import renamed
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
@@ -35,17 +30,19 @@ class NodeCommands:
     def __init__(self, forwarding: Forwarding, runner: CommandRunner) -> None:
         self._forwarding = forwarding
         self._runner = runner
-        self.links = {resp: new_links(resp, is_shared=True) for resp in (2, 3)}
+        self.upstreams = {resp: unrestricted_upstreams(resp, is_shared=True) for resp in (2, 3)}
         """By protocol. They carry only PLAIN-PART, which waits neither for a pause nor for a script."""
 
     def ask_nodes(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Fan a command out to all live nodes or primaries, as it declares, and merge the replies."""
-        links = self.links[client.session.resp]
+        upstreams = self.upstreams[client.session.resp]
         wants_all = entry.spec.runs_on is RunsOn.WORKING_NODES
         fan_out = FanOut(
             self._forwarding,
-            client.dedicated_links if entry.spec.plug_in else links,  # a plug-in may look at its client
-            part_of(argv),
+            client.dedicated_upstreams
+            if entry.spec.plug_in
+            else upstreams,  # a plug-in may look at its client
+            encode_node_local(argv),
             lambda node: wants_all or node.owns_slots,
             legacy_request=encode_command(argv),
         )
@@ -57,10 +54,14 @@ class NodeCommands:
         Loading a script is best-effort, because the proxy loads it on demand anyway.
         """
         self._forwarding.scripts.note(entry.spec.name, argv)
-        links = client.dedicated_links if command_traits.needs_dedicated_link(entry) else client.default_links
-        is_best_effort = entry.spec.group == "scripting" and links is client.default_links
+        upstreams = (
+            client.dedicated_upstreams
+            if command_traits.needs_dedicated_upstream(entry)
+            else client.default_upstreams
+        )
+        is_best_effort = entry.spec.group == "scripting" and upstreams is client.default_upstreams
         fan_out = FanOut(
-            self._forwarding, links, encode_command(argv), _owns_slots, is_best_effort=is_best_effort
+            self._forwarding, upstreams, encode_command(argv), _owns_slots, is_best_effort=is_best_effort
         )
         fan_out.then(
             client, lambda: _answer(client, entry, argv, fan_out, None if is_best_effort else fan_out.failure)
@@ -75,8 +76,8 @@ class NodeCommands:
         argv = renamed(self._forwarding.context.config, b"SCRIPT", b"SHOW", digest)
         fan_out = FanOut(
             self._forwarding,
-            self.links[2],
-            part_of(argv),
+            self.upstreams[2],
+            encode_node_local(argv),
             is_best_effort=True,
             legacy_request=encode_command(argv),
         )
@@ -91,12 +92,16 @@ class NodeCommands:
 
     def forget_scripts(self, client: PlainClient, argv: Arguments, then: Callable[[], None]) -> None:
         """Flush the scripts that all proxies remember, and call `then`."""
-        FanOut(self._forwarding, self.links[2], part_of(argv), is_best_effort=True).then(client, then)
+        FanOut(self._forwarding, self.upstreams[2], encode_node_local(argv), is_best_effort=True).then(
+            client, then
+        )
 
     def list_or_kill_clients(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Run CLIENT LIST or KILL on all nodes. The proxy is last, because the caller may be a victim."""
         session = client.session
-        fan_out = FanOut(self._forwarding, self.links[session.resp], part_of(argv), lambda n: not n.is_myself)
+        fan_out = FanOut(
+            self._forwarding, self.upstreams[session.resp], encode_node_local(argv), lambda n: not n.is_myself
+        )
 
         def finish() -> None:
             own = encode(self._runner.run(session, entry, argv), session.resp)
@@ -113,24 +118,32 @@ class NodeCommands:
         forwarding = self._forwarding
         (number, how) = parse_unblocking(*argv[2:])
         is_here = number in forwarding.context.sessions
-        fan_out = FanOut(forwarding, self.links[2], part_of(argv), lambda node: node.is_myself or not is_here)
+        fan_out = FanOut(
+            forwarding, self.upstreams[2], encode_node_local(argv), lambda node: node.is_myself or not is_here
+        )
 
         def finish() -> None:
             reply = next((each for each in fan_out.replies.values() if each != b":0\r\n"), None)
             if reply is None or not reply.startswith(b"*"):
                 client.answer(reply or fan_out.failure or b":0\r\n")
             else:
-                _unblock_links(client, [merges.text(each).split() for each in merges.elements(reply)], how)
+                _unblock_upstreams(
+                    client, [merges.text(each).split() for each in merges.elements(reply)], how
+                )
 
         fan_out.then(client, finish)
 
     def unblock_part(self, session: Session, how: bytes) -> Reply:
-        """Run CLIENT UNBLOCK on the target's proxy. Returns 0, 1, or the links on which the target waits."""
+        """Run CLIENT UNBLOCK on the target's proxy. Returns 0, 1, or the upstreams on which it waits."""
         target = cast(PlainClient, session.forwarding)
         if target.unblock_locally(b"-%b\r\n" % UNBLOCKED.encode() if how == b"error" else None):
             return 1
-        links = [link for link in target.dedicated_links.by_node.values() if link.requests and link.remote_id]
-        return [b" ".join([link.node.id.encode(), *link.remote_id]) for link in links] or 0
+        upstreams = [
+            upstream
+            for upstream in target.dedicated_upstreams.by_node.values()
+            if upstream.requests and upstream.remote_id
+        ]
+        return [b" ".join([upstream.node.id.encode(), *upstream.remote_id]) for upstream in upstreams] or 0
 
 
 def _owns_slots(node: Node) -> bool:
@@ -145,11 +158,11 @@ def _answer(
     if failure or fan_out.replies:
         client.answer(failure or merge(list(fan_out.replies.values())))
     else:  # it waits for a primary, like any other command
-        client.start(Operation([Request(encode_command(argv), client.nearest_slot, False)]))
+        client.start(Operation([Request(encode_command(argv), client.keyless_slot, False)]))
 
 
-def _unblock_links(client: PlainClient, waits: list[list[bytes]], how: bytes) -> None:
-    """Unblock links on their primaries. Each of `waits` is a node id, a run id and a client id."""
+def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes) -> None:
+    """Unblock upstreams on their primaries. Each of `waits` is a node id, a run id and a client id."""
     remote_ids = {node_id.decode(): remote_id for node_id, *remote_id in waits}
     nodes = [node for node in members(client.forwarding) if node.id in remote_ids and not node.is_failing]
     if not nodes:
@@ -158,7 +171,7 @@ def _unblock_links(client: PlainClient, waits: list[list[bytes]], how: bytes) ->
     requests = [Request(encode_command([b"PLAIN-UNBLOCK", *remote_ids[n.id], how]), 0, True) for n in nodes]
     operation = Operation(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
     client.start_on(
-        operation, [client.forwarding.pool.link_to(node, client.dedicated_links) for node in nodes]
+        operation, [client.forwarding.pool.upstream_to(node, client.dedicated_upstreams) for node in nodes]
     )
 
 
@@ -166,7 +179,7 @@ def count_shard_subscribers(client: PlainClient, entry: CommandEntry, argv: Argu
     """PUBSUB SHARDNUMSUB asks where the client's SPUBLISH would go."""
     by_slot: dict[int, list[bytes]] = defaultdict(list)
     for channel in argv[2:]:
-        by_slot[client.home_slot if client.home_slot >= 0 else key_slot(channel)].append(channel)
+        by_slot[client.database_slot if client.database_slot >= 0 else key_slot(channel)].append(channel)
 
     def merge(replies: list[bytes]) -> bytes:
         found = {merges.text(pair[0]): pair for reply in replies for pair in merges.pairs(reply)}

@@ -10,8 +10,8 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.durable.outage_check import timeout_of
 from shoal.node.server.plain.chosen_pipelines import Request
-from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.merges import Merge
+from shoal.node.server.plain.upstream_pool import UpstreamSet
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 from shoal.support.lazy_dataclasses import dataclass
@@ -32,15 +32,15 @@ class Operation:
 
     requests: list[Request]
     merge: Merge = b"".join
-    links: LinkSet | None = None
-    """The links for its requests. None stands for the client's default links."""
+    upstreams: UpstreamSet | None = None
+    """The upstreams for its requests. None stands for the client's default upstreams."""
     scripts: Sequence[bytes] = ()
     """The digests of the scripts that it calls."""
     timeout: Timeout | None = None
     may_block: bool = False
     """Whether it may wait for ever, so that it has to end with its client's input."""
     fallback: bytes | None = None
-    """If set, a request is of no use on any other link, and gets this reply if it is refused."""
+    """If set, a request is of no use on any other upstream, and gets this reply if it is refused."""
     is_pushed: bool = False
     """Whether CLIENT REPLY does not suppress its reply."""
     is_silent: bool = False

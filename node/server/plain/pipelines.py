@@ -1,8 +1,9 @@
 # cython: annotation_typing=False
-"""Matches replies to requests. Each request is in two queues, its client's and its link's.
+"""Matches replies to requests. Each request is in two queues, its client's and its upstream's.
 
-A *link* is the proxy's connection to a primary. It answers in the order of its requests, and a client needs
-the replies in the order of its own. Replies are never decoded. `link.py` and `client.py` add the rare cases.
+An *upstream* is the proxy's connection to a primary. It answers in the order of its requests, and a client
+needs the replies in the order of its own. Replies are never decoded. `upstream.py` and `client.py` add the
+rare cases.
 
 A *NACK* is a line that begins with `?`: the primary has not run a command, and skips those behind it.
 An *operation* merges the replies to a command's requests. An *incarnation* is a primary's time without a
@@ -25,7 +26,7 @@ MAX_REQUEST_BYTES = 1024 * 1024
 """With that many requests or bytes under way, a client's next command waits."""
 FIRST_WINDOW = 16
 MAX_REPLY_BYTES = 32 * 1024 * 1024
-"""A shared link is read even if a client is not. So one that gets large replies may have fewer requests."""
+"""A shared upstream is read even if a client is not. So large replies shrink the client's `window`."""
 
 _LF, _MINUS, _ZERO, _NINE = b"\n-09"
 _BULK, _VERBATIM, _ARRAY, _SET, _PUSH, _MAP, _ATTRIBUTES, _NACK = b"$=*~>%|?"
@@ -101,7 +102,7 @@ def split_values(data: bytes, at: int = 0) -> list[bytes]:
 
 
 class Request:
-    """Commands that go to one primary together. Without a link and a reply, it waits to be sent."""
+    """Commands that go to one primary together. Without an upstream and a reply, it waits to be sent."""
 
     __slots__ = (
         "client",
@@ -109,12 +110,12 @@ class Request:
         "data",
         "finish",
         "key_position",
-        "link",
         "may_write",
         "operation",
         "reply",
         "sent_ms",
         "slot",
+        "upstream",
     )
 
     def __init__(self, data: bytes, slot: int, may_write: bool, count: int = 1) -> None:
@@ -131,8 +132,8 @@ class Request:
         self.key_position = 0
         """If its commands are for several slots: where each has its first key. See `splitting.py`."""
         self.sent_ms: int | None = None
-        """When the compiled loop has sent this blocking command. None once it has an operation."""
-        self.link: LinkPipeline | None = None
+        """When the compiled fast path has sent this blocking command. None once it has an operation."""
+        self.upstream: UpstreamPipeline | None = None
         self.reply: bytes | None = None
         """The replies of all `count` commands."""
 
@@ -149,24 +150,24 @@ class ClientPipeline:
         self.window = FIRST_WINDOW
         """The most requests that it may have now."""
         self.in_flight = 0
-        """How many of its requests await a reply on a link."""
+        """How many of its requests await a reply on an upstream."""
         self.is_paused = False
         """Whether further commands wait until there is no request."""
         self.written: set[object] = set()
         """The incarnations in which it has written, which its next WAIT asks."""
 
-        self.only_slot = -1
+        self.exclusive_slot = -1
         """The slot of its requests if they have no keys, or -1. Other commands must not overlap them.
 
         ANY_SLOT stands for a request that must run alone.
         """
-        # For the fast path of the compiled loop
-        self.links: dict[object, LinkPipeline] | None = None
-        """The default links, by primary. None while the fast path is disabled."""
-        self.home_slot = -1
+        # For the fast path of the compiled fast path
+        self.fast_path_upstreams: dict[object, UpstreamPipeline] | None = None
+        """The default upstreams, by primary. None while the fast path is disabled."""
+        self.database_slot = -1
         """The slot that routes its database if that lives on one shard, or -1."""
-        self.blocking_links: dict[object, LinkPipeline] | None = None
-        """The dedicated links, by primary. None if the fast path must not use them."""
+        self.fast_path_blocking_upstreams: dict[object, UpstreamPipeline] | None = None
+        """The dedicated upstreams, by primary. None if the fast path must not use them."""
 
     def is_full(self) -> bool:
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
@@ -194,7 +195,7 @@ class ClientPipeline:
                 ran_python = True
                 self.part_answered(request)
         if not requests:
-            self.only_slot = -1
+            self.exclusive_slot = -1
         if self.is_paused and not self.in_flight:
             ran_python = True
             self.drained()
@@ -209,7 +210,7 @@ class ClientPipeline:
         raise NotImplementedError
 
 
-class LinkPipeline:
+class UpstreamPipeline:
     """The requests that one connection has to answer."""
 
     def __init__(self, session: Session, outgoing: list[Session]) -> None:
@@ -219,7 +220,7 @@ class LinkPipeline:
         self._append = self.requests.append
         self._take_first = self.requests.popleft
         self.incarnation: object = None
-        """Set once the other node has accepted the link. Until then, no request leaves."""
+        """Set once the other node has accepted the upstream. Until then, no request leaves."""
         self.was_used = True
         self._framer = Framer()
         self._pieces: list[bytes] = []
@@ -229,7 +230,7 @@ class LinkPipeline:
 
     def send(self, request: Request) -> None:
         """Queue a request. It is written at once, or when the handshake is complete."""
-        request.link = self
+        request.upstream = self
         self.was_used = True
         self._append(request)
         if request.client is not None:
@@ -241,7 +242,7 @@ class LinkPipeline:
         output.send_unchecked(self.session, self._outgoing, data)
 
     def receive(self, data: bytes) -> bool:
-        """Match the link's input to its requests. Returns whether this has run Python code."""
+        """Match the upstream's input to its requests. Returns whether this has run Python code."""
         framer = self._framer
         pieces = self._pieces
         at = 0

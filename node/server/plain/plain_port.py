@@ -1,10 +1,6 @@
 """Dispatches the commands on the plain port, the proxy for *plain clients*, which have no cluster support.
 
 It checks only the client's login, permissions and state. The primary that runs a command checks the rest.
-
-A *link* is the proxy's connection to a node. A *dedicated* one is shared with no other client. A client's
-`home_slot` routes all keys of its database, or is -1 if they are spread over the shards. Its `nearest_slot`
-routes its commands without keys. *Shared state* replicates users, functions and directives to all nodes.
 """
 
 from __future__ import annotations
@@ -33,13 +29,13 @@ from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.info import ClusterInfo
-from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.merges import Merge
 from shoal.node.server.plain.monitor import Monitor
 from shoal.node.server.plain.node_commands import NodeCommands, count_shard_subscribers
 from shoal.node.server.plain.operation import Operation, timeout_for
 from shoal.node.server.plain.splitting import Parts, parts_of
 from shoal.node.server.plain.subscriber import Subscriber
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import Kind
 from shoal.node.server.state.command_entry import ANY_SLOT, RUN_INSIDE_MULTI, SUBSCRIPTIONS, CommandEntry
@@ -53,7 +49,7 @@ _NO_ELEMENT = (b"$-1\r\n", b"*-1\r\n", b"_\r\n", b"*0\r\n")
 
 
 class PlainPort:
-    """Checks each command of a plain client, and passes it to the handler that forwards or runs it."""
+    """Checks each command of a proxy client, and passes it to the handler that forwards or runs it."""
 
     def __init__(
         self,
@@ -71,18 +67,18 @@ class PlainPort:
         self._runner = runner
         self._monitors = runner.monitors
         self.pubsub = pubsub
-        """Has the clients' subscriptions. Their messages come over links, so nothing is published here."""
+        """The clients' subscriptions. Their messages come over upstreams, so nothing is published here."""
         self.forwarding = Forwarding(context, blocked, acl.default, dispatcher.table)
         self.forwarding.follow_cluster()
         self._subscribers: dict[PlainClient, Subscriber] = {}
         self._monitoring: dict[PlainClient, Monitor] = {}
         self.node_commands = NodeCommands(self.forwarding, runner)
-        self._info = ClusterInfo(self.node_commands.links[2])
+        self._info = ClusterInfo(self.node_commands.upstreams[2])
         self._handlers: dict[CommandEntry, _Handler] = {}
         context.gates.on_proxy_gate_closed = self.forwarding.disable_fast_path
 
     def admit(self, session: Session) -> None:
-        """Make a new session a plain client, whose commands go to `execute`."""
+        """Make a new session a proxy client, whose commands go to `execute`."""
         client = session.forwarding = PlainClient(self.forwarding, session)
         client.on_end = partial(self._end_subscriptions, client)
         session.divert = self.execute
@@ -92,22 +88,24 @@ class PlainPort:
         """Start a command, or pause the client if its earlier requests must be answered first.
 
         They must be if the command could overtake them, if too many are under way, or if the client needs
-        other links because its database, protocol or user (its *identity*) has changed. An unknown script is
-        first fetched from the other nodes.
+        other upstreams because its database, protocol or user (its *session state*) has changed. An unknown
+        script is first fetched from the other nodes.
         """
         client = cast(PlainClient, session.forwarding)
         entry = self._dispatcher.table.look_up(argv)
         lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
         is_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
-        identity = client.changed_identity()
-        only_slot = -1 if entry is None or is_alone else _only_slot(client, entry, argv)
-        may_join = not (is_alone or identity or client.is_full()) and only_slot == client.only_slot
+        session_state = client.changed_session_state()
+        exclusive_slot = -1 if entry is None or is_alone else _exclusive_slot(client, entry, argv)
+        may_join = (
+            not (is_alone or session_state or client.is_full()) and exclusive_slot == client.exclusive_slot
+        )
         if client.requests and not may_join:
             client.pause(argv)
             return
-        if identity is not None:
-            client.switch_links(identity)
-            if session.closing:  # it was tracking on the old links
+        if session_state is not None:
+            client.switch_upstreams(session_state)
+            if session.closing:  # it was tracking on the old upstreams
                 return
         if lacks_script and not session.must_authenticate:
             self.node_commands.find_script(
@@ -118,8 +116,8 @@ class PlainPort:
         if is_alone:
             client.pause()
         elif client.requests:
-            client.only_slot = only_slot
-        if client.links is None and not self._checks.proxy_needs_python(session):
+            client.exclusive_slot = exclusive_slot
+        if client.fast_path_upstreams is None and not self._checks.proxy_needs_python(session):
             client.enable_fast_path()
 
     def _start_after_wait(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
@@ -150,13 +148,13 @@ class PlainPort:
         """Whether a command may start before the earlier ones are answered, and later ones before it is.
 
         That holds for commands that MULTI only queues, and for PUBLISH and commands with keys on the client's
-        default links. A command on another link could overtake them or be overtaken.
+        default upstreams. A command on another upstream could overtake them or be overtaken.
         """
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             return True
         if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_tracked_pop(entry):
             return False
-        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_link(entry):
+        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_upstream(entry):
             return False
         return entry.names_keys or entry.spec.name == "PUBLISH"
 
@@ -234,7 +232,7 @@ class PlainPort:
     # --- on the proxy ------------------------------------------------------------------------------
 
     def _run_here(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        """Run a command on the proxy. If it ends a watch, subscription or tracking, end that on the links."""
+        """Run a command on the proxy. If it ends a watch, subscription or tracking, tell the primaries."""
         session = client.session
         runner = self._runner
         name = entry.spec.name
@@ -256,7 +254,7 @@ class PlainPort:
         handler = self._handlers[entry]
         if handler is _refuse_always:
             handler(client, entry, argv)
-        if not command_traits.may_be_queued(entry, is_whole=client.home_slot >= 0):
+        if not command_traits.may_be_queued(entry, is_unsharded=client.database_slot >= 0):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
@@ -283,14 +281,15 @@ class PlainPort:
     def _forward(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Send a command to the owner of its keys. MGET and its kin are split by slot.
 
-        A command that may block or take long gets a dedicated link, so that it holds up no other client. So
-        does a pop under `at-least-once-pops`: if that link breaks, the primary pushes the element back.
+        A command that may block or take long gets a dedicated upstream, so that it holds up no other client.
+        So does a pop under `at-least-once-pops`: if that upstream breaks, the primary pushes the element
+        back.
         """
-        parts = Parts({client.home_slot: argv}) if client.home_slot >= 0 else parts_of(entry, argv)
+        parts = Parts({client.database_slot: argv}) if client.database_slot >= 0 else parts_of(entry, argv)
         requests = [
             Request(
                 encode_command(part),
-                client.nearest_slot if slot == ANY_SLOT else slot,
+                client.keyless_slot if slot == ANY_SLOT else slot,
                 command_traits.may_write(entry),
             )
             for slot, part in parts.by_slot.items()
@@ -302,13 +301,13 @@ class PlainPort:
         if entry.spec.name == "XREAD":
             blocking_commands.pin_stream_ids(operation, client.session, entry, argv)
         if self._is_tracked_pop(entry):
-            operation.links = client.dedicated_links
+            operation.upstreams = client.dedicated_upstreams
             operation.merge = partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
         is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         operation.may_block = operation.timeout is not None or is_blocking_plug_in
-        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_link(entry):
-            operation.links = client.dedicated_links
+        if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_upstream(entry):
+            operation.upstreams = client.dedicated_upstreams
         client.start(operation)
 
     def _ask_only_shard(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -330,14 +329,14 @@ class PlainPort:
             client.start(operation_for_all_slots(routes, argv, merge, is_write=entry.is_write))
 
     def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        handler = self._forward if client.home_slot >= 0 else self.node_commands.ask_database
+        handler = self._forward if client.database_slot >= 0 else self.node_commands.ask_database
         handler(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Send a command to every primary. With shared state, a change of functions needs only one."""
         slots = self.forwarding.routes.slot_of_each_shard
         if command_traits.changes_functions(entry) and self._context.gates.shares_state:
-            slots = [client.nearest_slot]
+            slots = [client.keyless_slot]
         _send_to_each(client, slots, entry, argv, merge_of(entry, argv, self._context.rng))
 
     def _flush_scripts(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -359,22 +358,22 @@ class PlainPort:
         handler(client, entry, argv)
 
 
-def _only_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int:
-    """Return the slot that routes a keyless command in a spread database, or -1 for any other command.
+def _exclusive_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -> int:
+    """Return the slot that routes a keyless command in a sharded database, or -1 for any other command.
 
     Commands are in flight together only if this value is equal. So a PUBLISH cannot overtake a write that
     went to another shard.
     """
-    if client.home_slot >= 0 or client.session.transaction is not None:
+    if client.database_slot >= 0 or client.session.transaction is not None:
         return -1
     has_keys = entry.names_keys and not (entry.script_at and argv[2:3] == [b"0"])
-    return -1 if has_keys else client.nearest_slot
+    return -1 if has_keys else client.keyless_slot
 
 
 def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> bytes:
     """Return a pop's reply. If it has an element, note that the client has yet to acknowledge that."""
     has_element = not (merges.is_error(replies[0]) or replies[0] in _NO_ELEMENT)
-    client.receipts.pop_ends(cast(Link, request.link) if has_element else None)
+    client.receipts.pop_ends(cast(Upstream, request.upstream) if has_element else None)
     return replies[0]
 
 
@@ -382,22 +381,22 @@ def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
     data = encode_command(argv)
-    links = client.dedicated_links if command_traits.needs_dedicated_link(entry) else None
+    upstreams = client.dedicated_upstreams if command_traits.needs_dedicated_upstream(entry) else None
     client.start(
-        Operation([Request(data, slot, command_traits.may_write(entry)) for slot in slots], merge, links)
+        Operation([Request(data, slot, command_traits.may_write(entry)) for slot in slots], merge, upstreams)
     )
 
 
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     merge = merges.unless_failed(merges.first, is_write=True)
     operation = operation_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
-    operation.links = client.dedicated_links
+    operation.upstreams = client.dedicated_upstreams
     client.start(operation)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """Send SCAN to the database's primary, or in database 0 to the owner of the slot in its cursor."""
-    slot = client.home_slot if client.home_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
+    slot = client.database_slot if client.database_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
     client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
 
 

@@ -3,10 +3,11 @@
 A primary keeps a popped element until it has a *receipt*, and pushes it back if the connection breaks first.
 From a direct client, any input after the reply is the receipt.
 
-Input on a *link*, the proxy's connection to a primary, proves nothing. The proxy may have held that command
-back, while the reply has yet to reach the client. And the client's next command may go to another shard.
+Input on an *upstream*, the proxy's connection to a primary, proves nothing. The proxy may have held that
+command back, while the reply has yet to reach the client. And the client's next command may go to another
+shard.
 
-So the proxy waits for its client's next input, and then sends `PLAIN-RECEIVED` on the links concerned. It
+So the proxy waits for its client's next input, and then sends `PLAIN-RECEIVED` on the upstreams concerned. It
 names how many later pops are still open, so that a receipt can be skipped without harm.
 """
 
@@ -14,44 +15,44 @@ from __future__ import annotations
 
 from collections import Counter, deque
 
-from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.state.session import Session
 
 
 class Receipts:
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._open: deque[Link] = deque()
-        """For each pop without a receipt, the link on which it has run."""
-        self._open_on: Counter[Link] = Counter()
-        self._due: dict[Link, None] = {}
+        self._open: deque[Upstream] = deque()
+        """For each pop without a receipt, the upstream on which it has run."""
+        self._open_on: Counter[Upstream] = Counter()
+        self._due: dict[Upstream, None] = {}
         self._is_popping = False
 
     def pop_begins(self) -> None:
         """Hold back receipts during a pop, because the number of unacknowledged pops is unknown then."""
         self._is_popping = True
 
-    def pop_ends(self, link: Link | None) -> None:
-        """Record a pop's outcome, before its reply is sent. `link` is None if it has found no element."""
+    def pop_ends(self, upstream: Upstream | None) -> None:
+        """Record a pop's outcome, before its reply is sent. `upstream` is None if it has found no element."""
         self._is_popping = False
-        if link is not None:
-            self._open.append(link)
-            self._open_on[link] += 1
+        if upstream is not None:
+            self._open.append(upstream)
+            self._open_on[upstream] += 1
             self._session.await_receipt(len(self._open))
         self._send()
 
     def received(self, count: int) -> None:
         """Acknowledge the oldest `count` pops, whose replies the client has received."""
         for _ in range(count):
-            link = self._open.popleft()
-            self._open_on[link] -= 1
-            self._due[link] = None
+            upstream = self._open.popleft()
+            self._open_on[upstream] -= 1
+            self._due[upstream] = None
         if not self._is_popping:
             self._send()
 
     def _send(self) -> None:
-        for link in self._due:
-            link.send_internal(b"PLAIN-RECEIVED", b"%d" % self._open_on[link])
-            if not self._open_on[link]:
-                del self._open_on[link]
+        for upstream in self._due:
+            upstream.send_internal(b"PLAIN-RECEIVED", b"%d" % self._open_on[upstream])
+            if not self._open_on[upstream]:
+                del self._open_on[upstream]
         self._due.clear()

@@ -1,8 +1,4 @@
-"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot.
-
-The *compiled loop* is the native fast path, which forwards simple commands without Python. A database above 0
-can live whole on one shard, the owner of its *home slot*.
-"""
+"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot."""
 
 from __future__ import annotations
 
@@ -24,7 +20,7 @@ class Routes:
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self.owners: list[Node | None] = [None] * SLOT_COUNT
-        """Each slot's primary, or None if it has no working one. The compiled loop holds this very list."""
+        """Each slot's primary, or None if it has no working one. The compiled fast path shares this list."""
         self.slot_of_each_shard = [0]
         """One slot of each shard, also of a failed one: a command for all shards must not leave it out."""
         self.nearest_slot = 0

@@ -4,11 +4,8 @@ How it arises: a client sends a script once, and then only its digest. That may 
 next primary.
 Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis does not recover from it in a
 transaction.
-The rule: the proxy remembers the scripts that pass through it, and loads one before a link's first EVALSHA.
-For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
-
-A *link* is the proxy's connection to a node.
-The *compiled loop* is the native fast path, which forwards simple commands without Python.
+The rule: the proxy remembers the scripts that pass through it, and loads one before an upstream's first
+EVALSHA. For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
 """
 
 from __future__ import annotations
@@ -18,7 +15,7 @@ from collections.abc import Iterable
 from hashlib import sha1
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.plain.link import Link
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.scripting.script_cache import KEPT_FROM_EVAL
 
 
@@ -29,7 +26,7 @@ class ScriptRegistry:
         self._loaded: dict[bytes, bytes] = {}
         self.from_eval: OrderedDict[bytes, bytes] = OrderedDict()
         self.digests: dict[bytes, bytes] = {}
-        """The digests of `from_eval`, by body. The compiled loop reads both."""
+        """The digests of `from_eval`, by body. The compiled fast path reads both."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
         """Learn from a command. Returns the digests of the scripts that it needs."""
@@ -60,23 +57,23 @@ class ScriptRegistry:
         if len(self.from_eval) > KEPT_FROM_EVAL:
             del self.digests[self.from_eval.popitem(last=False)[1]]
 
-    def provide(self, link: Link, digests: Iterable[bytes]) -> None:
-        """Send SCRIPT LOAD for each known script that the link has not loaded yet."""
+    def provide(self, upstream: Upstream, digests: Iterable[bytes]) -> None:
+        """Send SCRIPT LOAD for each known script that the upstream has not loaded yet."""
         for digest in digests:
             if digest in self.from_eval:
                 self.from_eval.move_to_end(digest)
             body = self.find(digest)
-            if body is not None and digest not in link.scripts:
-                link.scripts.add(digest)
-                link.send_internal(b"SCRIPT", b"LOAD", body)
+            if body is not None and digest not in upstream.scripts:
+                upstream.scripts.add(digest)
+                upstream.send_internal(b"SCRIPT", b"LOAD", body)
 
-    def flush(self, links: Iterable[Link]) -> None:
+    def flush(self, upstreams: Iterable[Upstream]) -> None:
         """Forget all scripts at SCRIPT FLUSH, or the proxy would load them again."""
         self._loaded.clear()
         self.from_eval.clear()
         self.digests.clear()
-        for link in links:
-            link.scripts.clear()
+        for upstream in upstreams:
+            upstream.scripts.clear()
 
 
 def _digest_of(body: bytes) -> bytes:

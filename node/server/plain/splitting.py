@@ -1,7 +1,4 @@
-"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot.
-
-The *compiled loop* is the native fast path, which forwards simple commands without Python.
-"""
+"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot."""
 
 from __future__ import annotations
 
@@ -70,19 +67,19 @@ def _in_order_of_keys(positions: list[int], replies: list[bytes]) -> bytes:
 def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
     """Replace a refused request with one for each slot. Returns those that have not run.
 
-    The compiled loop sends all parts for a shard as one request. Their slots may have several owners by now,
-    and the primary has run as many of them as there are `replies`.
+    The compiled fast path sends all parts for a shard as one request. Their slots may have several owners by
+    now, and the primary has run as many of them as there are `replies`.
     """
     client = request.client
-    link = request.link
-    if not request.key_position or client is None or link is None:
+    upstream = request.upstream
+    if not request.key_position or client is None or upstream is None:
         return [request]
     parts = []
     for command, reply in zip_longest(split_values(request.data), replies):
         key = merges.text(merges.elements(command)[request.key_position])
         part = Request(command, key_slot(key), request.may_write)
         part.client = client
-        part.link = link
+        part.upstream = upstream
         part.finish = request.finish
         part.reply = reply
         parts.append(part)
@@ -93,5 +90,5 @@ def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
     client.requests.rotate(position)
     client.in_flight += len(parts) - len(replies) - 1
     if replies and request.may_write:
-        client.written.add(link.incarnation)
+        client.written.add(upstream.incarnation)
     return parts[len(replies) :]

@@ -1,17 +1,13 @@
-"""A plain client's subscriptions. The proxy keeps them, and repeats them on dedicated links to the primaries.
+"""Keeps a proxy client's subscriptions, and repeats them on dedicated upstream connections to the primaries.
 
 How it arises: key events and shard channels exist only on the primary that has the key or the slot.
 Why it matters: a subscriber that silently misses messages cannot catch up. One that reconnects can.
-The rule: a subscription is confirmed once all primaries concerned have it. If one of its links breaks, or
+The rule: a subscription is confirmed once all primaries concerned have it. If one of its upstreams breaks, or
 another primary is concerned now, the client is disconnected. Only the extra subscriptions for other
 databases' messages (`RemoteSubscriptions`) are best-effort.
 
 Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
-the bus, and PUBLISH would not count the client. They all take one link, which keeps their order.
-
-A *link* is the proxy's connection to a node.
-A *plain client* has no cluster support. The *nearest* shard is the proxy's own, if that works.
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
+the bus, and PUBLISH would not count the client. They all take one upstream, which keeps their order.
 """
 
 from __future__ import annotations
@@ -30,10 +26,10 @@ from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.fan_out import ALL_PERMISSIONS
-from shoal.node.server.plain.link import Identity, Link, renamed
-from shoal.node.server.plain.link_pool import LinkSet
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.remote_subscriptions import RemoteSubscriptions
+from shoal.node.server.plain.upstream import SessionState, Upstream, renamed
+from shoal.node.server.plain.upstream_pool import UpstreamSet
 from shoal.node.server.state.client_state import Kind
 
 _KINDS = {kind.value + b"message": kind for kind in Kind}
@@ -43,9 +39,9 @@ _OF_ONE_DATABASE = re.compile(rb"__(?:sub)?key(?:space|event|spaceitem|spaceeven
 
 
 class _Sources(NamedTuple):
-    """The links that subscribe to one name. Only the first passes on the messages that all nodes get."""
+    """The upstreams that subscribe to one name. Only the first passes on the messages that all nodes get."""
 
-    links: list[Link]
+    upstreams: list[Upstream]
     slot: int | None
     """None if it has to be subscribed on every shard."""
     is_nearest: bool
@@ -59,7 +55,7 @@ class Subscriber:
         self._routes = client.forwarding.routes
         self._sources: dict[tuple[Kind, bytes], _Sources] = {}
         self._ending: set[tuple[Kind, bytes]] = set()
-        self._links: dict[int, LinkSet] = {}
+        self._upstreams: dict[int, UpstreamSet] = {}
         """By database, which decides where a shard channel is."""
         self._remote = RemoteSubscriptions(client, self._pushed_by_remote_shard)
         client.forwarding.route_watchers[self._check_routes] = None
@@ -85,7 +81,7 @@ class Subscriber:
     def _subscribe(self, kind: Kind, names: Arguments) -> None:
         """Subscribe to the new names on their primaries, and then confirm all names to the client."""
         places = {name: self._place(kind, name) for name in names if (kind, name) not in self._sources}
-        nearest_slot = self._client.nearest_slot
+        nearest_slot = self._client.keyless_slot
         by_slot: dict[int, list[bytes]] = defaultdict(list)
         for name, (slot, _) in places.items():
             for each in self._slots(slot):
@@ -104,12 +100,12 @@ class Subscriber:
                 self._sources[kind, name] = _Sources([], *place)
             for request in sorted(requests, key=lambda request: request.slot != nearest_slot):
                 for name in by_slot[request.slot]:
-                    self._sources[kind, name].links.append(cast(Link, request.link))
+                    self._sources[kind, name].upstreams.append(cast(Upstream, request.upstream))
             self._check_sources(self._sources[kind, name] for name in places)
             return encode(self._pubsub.subscribe(session, kind, names), session.resp)
 
         if requests:
-            self._client.start(Operation(requests, confirm, self._links_of_database(), is_pushed=True))
+            self._client.start(Operation(requests, confirm, self._upstreams_of_database(), is_pushed=True))
         else:
             self._client.answer(confirm([]), is_pushed=True)
 
@@ -127,13 +123,13 @@ class Subscriber:
             self._unsubscribe(kind, names)
 
     def _unsubscribe(self, kind: Kind, names: Arguments) -> None:
-        by_link: dict[Link, list[Arguments]] = defaultdict(list)
+        by_upstream: dict[Upstream, list[Arguments]] = defaultdict(list)
         for name in names:
             if (sources := self._sources.get((kind, name))) is not None:
                 self._ending.add((kind, name))
-                for link in sources.links:
-                    by_link[link].append([kind.value + b"unsubscribe", name])
-        requests = [self._request(some, 0) for some in by_link.values()]
+                for upstream in sources.upstreams:
+                    by_upstream[upstream].append([kind.value + b"unsubscribe", name])
+        requests = [self._request(some, 0) for some in by_upstream.values()]
 
         def confirm(_: list[bytes]) -> bytes:
             session = self._client.session
@@ -142,7 +138,9 @@ class Subscriber:
             return encode(self._pubsub.unsubscribe(session, kind, names), session.resp)
 
         if requests:
-            self._client.start_on(Operation(requests, confirm, fallback=b"", is_pushed=True), list(by_link))
+            self._client.start_on(
+                Operation(requests, confirm, fallback=b"", is_pushed=True), list(by_upstream)
+            )
         else:
             self._client.answer(confirm([]), is_pushed=True)
 
@@ -159,8 +157,10 @@ class Subscriber:
         self._sources.clear()
         self._remote.end()
         del self._client.forwarding.route_watchers[self._check_routes]
-        for link in [link for links in self._links.values() for link in links.by_node.values()]:
-            link.close("its client has gone")
+        for upstream in [
+            upstream for upstreams in self._upstreams.values() for upstream in upstreams.by_node.values()
+        ]:
+            upstream.close("its client has gone")
 
     # --- placement ---------------------------------------------------------------------------------
 
@@ -173,57 +173,59 @@ class Subscriber:
         """
         client = self._client
         if kind is Kind.SHARD:
-            return client.home_slot if client.home_slot >= 0 else key_slot(name), False
+            return client.database_slot if client.database_slot >= 0 else key_slot(name), False
         if not classes_heard(kind, name) or self._is_catch_all(kind, name):
-            return client.nearest_slot, not client.session.db.index
+            return client.keyless_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)
         return (home_slot(int(database[1])) if database else None), False
 
     def _is_catch_all(self, kind: Kind, name: bytes) -> bool:
-        """Whether a pattern in a whole database may match key events without naming them, as `*` does."""
+        """Whether a pattern in an unsharded database may match key events without naming them, like `*`."""
         names_events = b"__key" in name or b"__subkey" in name
         return bool(self._client.session.db.index and not names_events and classes_heard(kind, name))
 
     def _slots(self, slot: int | None) -> list[int]:
         """Return the given slot, or for None one of each shard.
 
-        A whole database does not wait for a dead shard. That has no events until it is back.
+        An unsharded database does not wait for a dead shard. That has no events until it is back.
         """
         if slot is not None:
             return [slot]
         owners = self._routes.owners
-        own = self._client.nearest_slot
+        own = self._client.keyless_slot
         slots = self._routes.slot_of_each_shard
         if self._client.session.db.index:
             return [own, *[each for each in slots if owners[each] not in (None, owners[own])]]
         return slots
 
-    def _links_of_database(self) -> LinkSet:
+    def _upstreams_of_database(self) -> UpstreamSet:
         database = self._client.session.db.index
-        if database not in self._links:
-            links = self._links[database] = LinkSet(Identity(database, 3, False, ALL_PERMISSIONS))
-            links.on_push = self._pushed
-            links.on_close = lambda link: self._check_routes()
-        return self._links[database]
+        if database not in self._upstreams:
+            upstreams = self._upstreams[database] = UpstreamSet(
+                SessionState(database, 3, False, ALL_PERMISSIONS)
+            )
+            upstreams.on_push = self._pushed
+            upstreams.on_close = lambda upstream: self._check_routes()
+        return self._upstreams[database]
 
     def _check_routes(self) -> None:
         self._check_sources(self._sources.values())
         self._remote.follow_routes()
 
     def _check_sources(self, sources: Iterable[_Sources]) -> None:
-        """Disconnect the client if a subscription lacks an open link to a primary that it needs."""
+        """Disconnect the client if a subscription lacks an open upstream to a primary that it needs."""
         owners = self._routes.owners
-        for links, slot, is_nearest in sources:
+        for upstreams, slot, is_nearest in sources:
             slots = self._slots(self._routes.nearest_slot if is_nearest else slot)
-            is_right = {link.node for link in links} >= {owners[at] for at in slots}
-            if not is_right or any(link.is_closed for link in links):
+            is_right = {upstream.node for upstream in upstreams} >= {owners[at] for at in slots}
+            if not is_right or any(upstream.is_closed for upstream in upstreams):
                 self._client.disconnect("it may have missed messages")
                 return
 
     # --- messages ----------------------------------------------------------------------------------
 
-    def _pushed(self, link: Link, data: bytes) -> None:
-        """Pass a message from a primary on to the client, unless another link delivers it."""
+    def _pushed(self, upstream: Upstream, data: bytes) -> None:
+        """Pass a message from a primary on to the client, unless another upstream delivers it."""
         if data.startswith(_CONFIRMATIONS):
             return
         session = self._client.session
@@ -231,34 +233,34 @@ class Subscriber:
         kind = _KINDS.get(merges.text(word))
         if kind is None:
             if merges.text(word) == b"sunsubscribe":
-                self._check_shard_channel(link, merges.text(name))
+                self._check_shard_channel(upstream, merges.text(name))
             return
         sources = self._sources.get((kind, merges.text(name)))
-        if sources is None or link not in sources.links or session.closing:
+        if sources is None or upstream not in sources.upstreams or session.closing:
             return
         channel = merges.text(rest[0] if kind is Kind.PATTERN else name)
-        if link is sources.links[0] or channel.startswith(EVENT_CHANNELS):
+        if upstream is sources.upstreams[0] or channel.startswith(EVENT_CHANNELS):
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
-    def _pushed_by_remote_shard(self, link: Link, data: bytes) -> None:
+    def _pushed_by_remote_shard(self, upstream: Upstream, data: bytes) -> None:
         """Pass on a key event or a shard channel's message that `RemoteSubscriptions` has received."""
         word, name, *rest = merges.elements(data)
         name = merges.text(name)
         if merges.text(word) == b"sunsubscribe":
-            self._remote.renew(link, (Kind.SHARD, name))
+            self._remote.renew(upstream, (Kind.SHARD, name))
         kind = _KINDS.get(merges.text(word))
-        if kind is None or not self._remote.delivers(link, (kind, name)):
+        if kind is None or not self._remote.delivers(upstream, (kind, name)):
             return
         reaches_all_nodes = kind is Kind.PATTERN and not merges.text(rest[0]).startswith(EVENT_CHANNELS)
         sources = self._sources.get((kind, name))
-        if sources is not None and sources.links[0].node is not link.node and not reaches_all_nodes:
-            self._pushed(sources.links[0], data)
+        if sources is not None and sources.upstreams[0].node is not upstream.node and not reaches_all_nodes:
+            self._pushed(sources.upstreams[0], data)
 
-    def _check_shard_channel(self, link: Link, name: bytes) -> None:
+    def _check_shard_channel(self, upstream: Upstream, name: bytes) -> None:
         """Disconnect the client if the primary has ended its subscription to a shard channel.
 
         That happens when the slot migrates, maybe before the proxy knows of it.
         """
         sources = self._sources.get((Kind.SHARD, name))
-        if sources is not None and link in sources.links and (Kind.SHARD, name) not in self._ending:
+        if sources is not None and upstream in sources.upstreams and (Kind.SHARD, name) not in self._ending:
             self._client.disconnect("the slot of its shard channel has moved")

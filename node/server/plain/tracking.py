@@ -1,12 +1,10 @@
-"""CLIENT TRACKING for a client of the proxy in a whole database.
+"""CLIENT TRACKING for a client of the proxy in an unsharded database.
 
 How it arises: a primary tracks what one connection reads, and sends the invalidations there.
-Why it matters: after a read on another link, or a lost invalidation, the client's cache stays stale for ever.
-The rule: all its commands take one link of its own. If that breaks, refuses a command or no longer leads
+Why it matters: after a read on another upstream, or a lost invalidation, the client's cache stays stale for
+ever.
+The rule: all its commands take one upstream of its own. If that breaks, refuses a command or no longer leads
 to the whole database, the client is disconnected. Clients empty their caches then.
-
-A *link* is the proxy's connection to a node.
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -19,35 +17,35 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
-from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.operation import Operation
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.state.command_entry import CommandEntry
 
 COMMANDS = ("CLIENT|TRACKING", "CLIENT|CACHING", "CLIENT|TRACKINGINFO", "CLIENT|GETREDIR")
 
 
 def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    """Send one of `COMMANDS` over a dedicated link, and mirror its effect on the proxy."""
+    """Send one of `COMMANDS` over a dedicated upstream, and mirror its effect on the proxy."""
     name = entry.spec.name
-    request = Request(encode_command(argv), client.nearest_slot, False)
+    request = Request(encode_command(argv), client.keyless_slot, False)
     if turns_on := name == "CLIENT|TRACKING" and argv[2].upper() == b"ON":
         _check_possible(client, argv[3:])
 
     def remember(replies: list[bytes]) -> bytes:
         if not merges.is_error(replies[0]):
             if name == "CLIENT|TRACKING":
-                client.track_on(cast(Link, request.link) if turns_on else None)
+                client.track_on(cast(Upstream, request.upstream) if turns_on else None)
             elif name == "CLIENT|CACHING":
                 client.caching = argv[2]
                 client.session_changed()
         return replies[0]
 
-    client.start(Operation([request], remember, client.dedicated_links))
+    client.start(Operation([request], remember, client.dedicated_upstreams))
 
 
 def _check_possible(client: PlainClient, options: Arguments) -> None:
     """Raise CommandError if the plain port cannot track with these options, or in this database."""
-    if client.home_slot < 0:
+    if client.database_slot < 0:
         raise CommandError(
             "ERR On the plain port, CLIENT TRACKING needs a database above 0. SELECT one first."
         )
@@ -74,4 +72,4 @@ def reset(client: PlainClient) -> None:
     """Turn tracking off, for RESET."""
     if client.tracked is not None:
         client.track_on(None)
-        client.switch_links(client.dedicated_links.identity)  # closes the link
+        client.switch_upstreams(client.dedicated_upstreams.session_state)  # closes the upstream

@@ -1,10 +1,6 @@
 """WATCH and EXEC.
 
-The proxy queues a transaction and sends it whole, so it can share a link and be retried.
-
-A *dedicated link* is a connection from the proxy to a node that no other client shares.
-A client's `home_slot` routes all keys of its database, or is -1 if they are spread over the shards.
-The *compiled loop* is the native fast path, which forwards simple commands without Python.
+The proxy queues a transaction and sends it whole, so it can share an upstream and be retried.
 """
 
 from __future__ import annotations
@@ -23,9 +19,9 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.plain import command_traits, merges
 from shoal.node.server.plain.chosen_pipelines import Request, split_values
 from shoal.node.server.plain.client import PlainClient, Watch
-from shoal.node.server.plain.link import Link, renamed
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
+from shoal.node.server.plain.upstream import Upstream, renamed
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 from shoal.node.server.state.transaction import EXEC_ARITY, Transaction, condition_keys, keys_of
 
@@ -37,29 +33,29 @@ _PERMANENT = (b"OOM ", b"MISCONF ", b"NOPERM ", b"NOREPLICAS ")
 
 
 def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    """Send WATCH over a dedicated link. EXEC must take the same link, because only that sees a change."""
+    """Send WATCH over a dedicated upstream. EXEC must take the same one, because only that sees a change."""
     if client.session.transaction is not None:
         client.answer(b"-ERR WATCH inside MULTI is not allowed\r\n")
         return
-    slot = client.home_slot if client.home_slot >= 0 else entry.slot(argv)
-    if slot == SEVERAL_SLOTS or (client.home_slot < 0 and client.watch and client.watch.slot != slot):
+    slot = client.database_slot if client.database_slot >= 0 else entry.slot(argv)
+    if slot == SEVERAL_SLOTS or (client.database_slot < 0 and client.watch and client.watch.slot != slot):
         raise CommandError(CROSS_SLOT)
     request = Request(encode_command(argv), slot, False)
 
     def remember(replies: list[bytes]) -> bytes:
         if replies == [_OK]:
-            if client.watch is not None and client.watch.link is not request.link:
+            if client.watch is not None and client.watch.upstream is not request.upstream:
                 unwatch(client)
                 client.session.watched_key_changed()
-            client.watch = Watch(slot, cast(Link, request.link))
+            client.watch = Watch(slot, cast(Upstream, request.upstream))
         return replies[0]
 
-    client.start(Operation([request], remember, client.dedicated_links))
+    client.start(Operation([request], remember, client.dedicated_upstreams))
 
 
 def unwatch(client: PlainClient) -> None:
     if client.watch is not None:
-        client.watch.link.send_internal(b"UNWATCH")
+        client.watch.upstream.send_internal(b"UNWATCH")
         client.watch = None
 
 
@@ -89,7 +85,7 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
 
 
 def execute_watched(client: PlainClient, request: Request) -> None:
-    """Run a watched transaction that the compiled loop has read and checked from MULTI to EXEC."""
+    """Run a watched transaction that the compiled fast path has read and checked from MULTI to EXEC."""
     has_changed = client.session.watched_changed
     client.session.unwatch()
     queued = _OK + _QUEUED * (request.count - 2)
@@ -99,7 +95,7 @@ def execute_watched(client: PlainClient, request: Request) -> None:
 
 
 def _start(client: PlainClient, operation: Operation, *, has_changed: bool) -> None:
-    """Send a transaction. A watched one takes the link of its watch, or gets null if that has been lost."""
+    """Send a transaction. A watched one takes the upstream of its watch, or gets null if that is lost."""
     if client.watch is None:
         client.start(operation)
         return
@@ -108,16 +104,16 @@ def _start(client: PlainClient, operation: Operation, *, has_changed: bool) -> N
         client.answer(operation.merge([null]))
     else:
         operation.fallback = null
-        client.start_on(operation, [client.watch.link])
-        client.only_slot = ANY_SLOT  # the next command takes another link, so it has to wait
+        client.start_on(operation, [client.watch.upstream])
+        client.exclusive_slot = ANY_SLOT  # the next command takes another upstream, so it has to wait
 
 
-def _still_watches(client: PlainClient, slot: int, link: Link) -> bool:
-    """Whether the link of a watch is open, and still leads to the slot's owner.
+def _still_watches(client: PlainClient, slot: int, upstream: Upstream) -> bool:
+    """Whether the upstream of a watch is open, and still leads to the slot's owner.
 
     A primary that has been replaced may not know it, while the client has read from its successor.
     """
-    return not link.is_closed and client.forwarding.routes.owners[slot] is link.node
+    return not upstream.is_closed and client.forwarding.routes.owners[slot] is upstream.node
 
 
 def _operation_for(
@@ -129,13 +125,13 @@ def _operation_for(
     forbids it, because those must decide for the whole transaction.
     """
     config = client.forwarding.context.config
-    slots = {client.home_slot}
-    if client.home_slot < 0:
+    slots = {client.database_slot}
+    if client.database_slot < 0:
         slots = set(map(key_slot, keys_of(transaction, entry, argv)))
         if client.watch is not None:
             slots.add(client.watch.slot)
     if len(slots) <= 1:
-        slot = next(iter(slots), client.nearest_slot)
+        slot = next(iter(slots), client.keyless_slot)
         request = _request(config, slot, transaction.queued, argv)
         return Operation([request], lambda replies: outcome_of(replies[0]))
     if not config.cluster_plain_split_transactions or client.watch is not None or len(argv) > 1:

@@ -12,7 +12,7 @@ from shoal.node.server.state.session import Session
 
 ties_of = attrgetter(
     *("pending", "read_ahead", "parser.has_more", "out_bytes", "blocked", "debugs_scripts", "watched"),
-    *("unreceived_pops", "subscriptions", "tracker", "is_replica_link", "divert", "link"),
+    *("unreceived_pops", "subscriptions", "tracker", "is_replica_link", "divert", "upstream"),
 )
 """A client's unfinished work, and what connects it with other parts of the server."""
 

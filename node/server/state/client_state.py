@@ -95,8 +95,8 @@ class Forwarded(Protocol):
     def end(self) -> None: ...
 
 
-class OutgoingLink(Protocol):
-    """A connection on which this node forwards such commands. See `plain/link.py`."""
+class UpstreamConnection(Protocol):
+    """A connection on which this node forwards such commands. See `plain/upstream.py`."""
 
     def opened(self) -> None: ...
 

@@ -256,8 +256,8 @@ class ClosePeerLink(MigrationEffect):
 
 
 @dataclass(frozen=True, slots=True)
-class OpenPlainLink:
-    """Connect to a primary and serve the session like a client's. Report the outcome to `session.link`."""
+class OpenUpstream:
+    """Connect to a primary and serve the session like a client's. Tell `session.upstream` the outcome."""
 
     session: Session
     host: str
@@ -265,7 +265,7 @@ class OpenPlainLink:
 
 
 @dataclass(frozen=True, slots=True)
-class ClosePlainLink:
+class CloseUpstream:
     """Close this connection, or stop trying to make it. Unless `in_order` is set, it is reset."""
 
     session: Session
@@ -299,6 +299,6 @@ ServerEffect: TypeAlias = (
     | ClosePrimaryLink
     | MigrateKeys
     | MigrationEffect
-    | OpenPlainLink
-    | ClosePlainLink
+    | OpenUpstream
+    | CloseUpstream
 )

@@ -25,11 +25,11 @@ from shoal.node.server.acl.users import User
 from shoal.node.server.state.client_state import (
     Blocked,
     Forwarded,
-    OutgoingLink,
     ReplyMode,
     Subscriptions,
     Tracker,
     UnreceivedPops,
+    UpstreamConnection,
 )
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.flag_input import FlagInput
@@ -137,7 +137,7 @@ class Session(Call, ClientConditions):
         "last_seen_ms",
         "lib_name",
         "lib_version",
-        "link",
+        "upstream",
         "listed",
         "local_address",
         "member_secret",
@@ -204,7 +204,7 @@ class Session(Call, ClientConditions):
         self.blocked: Blocked | None = None
         self.forwarding: Forwarded | None = None
         self.importing: SlotImport | None = None
-        self.link: OutgoingLink | None = None
+        self.upstream: UpstreamConnection | None = None
         """If set, this is no client, and its input consists of replies."""
         self.last_entry: CommandEntry | None = None
         self.write_offset = 0

@@ -20,9 +20,9 @@ from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.loading import load_at_startup
 from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
-from shoal.node.runtime.network.plain_links import PlainLinks
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
+from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
@@ -304,7 +304,7 @@ class _Runtime(ClusterNodeRuntime):
         server.config.on_change(["cluster-secret"], self.bus.drop_links)
         self.migrations = MigrateConnections(server, self.reactor, self.nursery, _NO_TLS, self.system)
         self.primary_connection = PrimaryConnection(server, self.reactor, self.nursery, _NO_TLS, self.system)
-        self.plain_links = PlainLinks(self.reactor, _NO_TLS, self.system)
+        self.upstream_connector = UpstreamConnector(self.reactor, _NO_TLS, self.system)
         append_only.run_with(self.nursery.start_soon)
         server.config.on_change(["appendonly"], append_only.apply_config)
 

@@ -142,7 +142,7 @@ class Faults:
                 socket.stream.fileno()
             )
             session = connection and connection.session
-            if session and (session.link is not None or session.is_link) and self._rng.random() < 0.5:
+            if session and (session.upstream is not None or session.is_link) and self._rng.random() < 0.5:
                 self._break(socket)
 
     def break_clients(self, node: Node) -> None:

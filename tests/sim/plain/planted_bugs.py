@@ -5,14 +5,14 @@ from __future__ import annotations
 from pytest import MonkeyPatch
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.runtime.network import plain_links
+from shoal.node.runtime.network import upstream_connector
 from shoal.node.server.clients.nacks import FENCE
 from shoal.node.server.dispatch import Dispatcher
 from shoal.node.server.plain import blocking_commands, transactions
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.client_eof import ClientEof
-from shoal.node.server.plain.link import Link
 from shoal.node.server.plain.subscriber import Subscriber
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.writes.pop_log import PopLog
 from tests.sim.bugs import bug
 from tests.sim.migration.planted_bugs import leave_a_database_behind
@@ -30,10 +30,10 @@ def leave_a_busy_database_behind(patch: MonkeyPatch) -> None:
 
 @episode_bug("connections", "duplicated|reordered|conflict|lost: the jobs")
 def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
-    def close(link, reason, *, in_order=False):
-        link._end(link._unreachable(reason), in_order=in_order)
+    def close(upstream, reason, *, in_order=False):
+        upstream._end(upstream._unreachable(reason), in_order=in_order)
 
-    patch.setattr(Link, "close", close)
+    patch.setattr(Upstream, "close", close)
 
 
 @bug("^abandoned", fault="kill", feature="plain")
@@ -58,24 +58,24 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
 
     So that replies still fit, each request ends with a fence of its own, which a primary otherwise ignores.
     """
-    execute, send, fence = Dispatcher.execute_here, Link.send, Link._fence
+    execute, send, fence = Dispatcher.execute_here, Upstream.send, Upstream._fence
 
-    def send_with_fence(link, request):
+    def send_with_fence(upstream, request):
         data, request.data = request.data, request.data + encode_command([FENCE])
-        if link.incarnation is None:  # it leaves after the handshake
+        if upstream.incarnation is None:  # it leaves after the handshake
             data = request.data
-        send(link, request)
+        send(upstream, request)
         request.data = data
 
-    def take_back_one(link, replies):
-        first, *behind = link.requests
-        link.requests.clear()
-        link.requests.append(first)
-        fence(link, replies)
-        link.requests.extend(behind)
+    def take_back_one(upstream, replies):
+        first, *behind = upstream.requests
+        upstream.requests.clear()
+        upstream.requests.append(first)
+        fence(upstream, replies)
+        upstream.requests.extend(behind)
 
-    patch.setattr(Link, "_fence", take_back_one)
-    patch.setattr(Link, "send", send_with_fence)
+    patch.setattr(Upstream, "_fence", take_back_one)
+    patch.setattr(Upstream, "send", send_with_fence)
     patch.setattr(
         PlainClient, "enable_fast_path", lambda client: None
     )  # the compiled loop has its own `send`
@@ -96,7 +96,7 @@ def wait_across_a_failover(patch: MonkeyPatch) -> None:
 
 @episode_bug("failover", "conflict")
 def watch_on_any_link(patch: MonkeyPatch) -> None:
-    """EXEC goes to the owner as if nothing were watched, once the watch's link is of no use."""
+    """EXEC goes to the owner as if nothing were watched, once the watch's upstream is of no use."""
     start = transactions._start
 
     def forget_watch(client, operation, *, has_changed):
@@ -114,7 +114,7 @@ def keep_subscribers(patch: MonkeyPatch) -> None:
 
 @episode_bug("connections", "lost: the jobs")
 def close_links_in_order(patch: MonkeyPatch) -> None:
-    patch.setattr(plain_links, "_reset_on_close", lambda sock, is_wanted: None)
+    patch.setattr(upstream_connector, "_reset_on_close", lambda sock, is_wanted: None)
 
 
 @episode_bug("connections", "lost: the jobs")

@@ -56,7 +56,7 @@ class RetriedCalls:
     def _abandon(self, entry: Node, client: Client, token: bytes) -> None:
         if client.socket.peer.is_open or not entry.is_responsive:
             return
-        if not any(each.unsent for each in _connections(entry).values() if each.session.link is not None):
+        if not any(each.unsent for each in _connections(entry).values() if each.session.upstream is not None):
             self._abandoned[token] = entry
         self._cluster.counts["abandoned calls"] += 1
         for node in self._cluster.alive:
@@ -73,7 +73,7 @@ class RetriedCalls:
         if self._abandoned and socket.port == PORT and isinstance(item, bytes):
             for token in self._abandoned.keys() & _TOKEN.findall(item):
                 connection = _connection_of(entry := self._abandoned[token], socket)
-                if connection is not None and connection.session.link is not None:
+                if connection is not None and connection.session.upstream is not None:
                     raise Violation(f"abandoned: {entry} has sent {token} after its client hung up")
 
 

@@ -124,7 +124,7 @@ def test_an_entry_survives_another_program_on_the_address_of_a_primary(answer):
     client, owner = cluster.plain(), cluster.owner(A)
     owner.pause()
     client.send("INCR", A)
-    (link,) = cluster.entry.server.plain_port.forwarding.pool.links
+    (link,) = cluster.entry.server.plain_port.forwarding.pool.upstreams
     link.receive(2 * answer)  # for PLAIN-ENTRY and PLAIN-LINK
     cluster.entry.process.runtime.reactor.finish_turn()
     assert client.receive().endswith("runs a server that cannot serve a plain port")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.slots import home_slot, key_slot
-from shoal.node.server.plain import link
+from shoal.node.server.plain import upstream
 from tests.sim.nodes.node import BUS_PORT, PORT
 from tests.sim.plain.plain_cluster import A, B, PlainCluster, PlainConnection
 from tests.sim.plain.raw_clients import all_replies, send
@@ -132,8 +132,10 @@ def test_wait_survives_a_pause():
 
 
 def test_a_link_that_does_not_name_its_entry_is_held_as_in_version_0_3(monkeypatch):
-    encode = link.encode_commands
-    monkeypatch.setattr(link, "encode_commands", lambda lines: encode(lines).replace(b"-ENTRY", b"-OTHER"))
+    encode = upstream.encode_commands
+    monkeypatch.setattr(
+        upstream, "encode_commands", lambda lines: encode(lines).replace(b"-ENTRY", b"-OTHER")
+    )
     cluster = PlainCluster(0)
     client, end = cluster.plain(1), pause(cluster)
     client.send("INCR", "n")

@@ -1,8 +1,8 @@
 """Timeouts and limits on the plain port, and what is left behind."""
 
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
-from shoal.node.server.plain.link_pool import IDLE_MS
 from shoal.node.server.plain.pipelines import MAX_REPLY_BYTES, MAX_REQUESTS
+from shoal.node.server.plain.upstream_pool import IDLE_MS
 from tests.sim.plain.plain_cluster import A, B, C, PlainCluster
 from tests.sim.plain.raw_clients import take_nothing
 from tests.sim.single_shard.shard import CLOSED

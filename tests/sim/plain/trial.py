@@ -218,7 +218,7 @@ class Trial:
         for node in self.cluster.nodes:
             if leaks := [name for name, left in _remains_of_clients(node).items() if left]:
                 raise Violation(f"leak: {node} still has {leaks}")
-        opened = sum(len(node.server.plain_port.forwarding.pool.links) for node in self.cluster.nodes)
+        opened = sum(len(node.server.plain_port.forwarding.pool.upstreams) for node in self.cluster.nodes)
         served = sum(each.is_link for node in self.cluster.nodes for each in node.server.sessions.values())
         if opened != served:
             raise Violation(f"leak: the entries have {opened} links, but the other ends have {served}")
@@ -238,7 +238,7 @@ EPISODES = {
 
 def _remains_of_clients(node: Node) -> dict[str, object]:
     server, forwarding = node.server, node.server.plain_port.forwarding
-    sessions, links = server.sessions.values(), forwarding.pool.links
+    sessions, links = server.sessions.values(), forwarding.pool.upstreams
     return {
         "clients": any(each.is_on_plain_port for each in sessions),
         "links of a client": any(not each.is_shared for each in links.values()),

@@ -1,4 +1,4 @@
-"""A link finds the ends of replies where hiredis does, however the bytes are cut."""
+"""An upstream finds the ends of replies where hiredis does, however the bytes are cut."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from random import Random
 import hiredis
 import pytest
 
-from shoal.node.server.plain.chosen_pipelines import ClientPipeline, LinkPipeline, Request, split_values
+from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request, UpstreamPipeline, split_values
 from tests.unit.server.client import World
 
 TEXTS = [
@@ -51,7 +51,7 @@ def as_hiredis_splits(data: bytes) -> list[bytes]:
     return [data[start:end] for start, end in pairwise(ends)]
 
 
-class Link(LinkPipeline):
+class Upstream(UpstreamPipeline):
     """`others` has what answers no request, and whether it was handed back."""
 
     def __init__(self, counts: list[int]) -> None:
@@ -79,21 +79,26 @@ def test_each_request_gets_its_replies_and_pushes_go_past_them(seed):
         counts.append(rng.choice([1, 1, 1, 2, 5]))
         data += b">2\r\n+message\r\n%b" % value(rng) if rng.random() < 0.2 else b""
         data += b"".join(value(rng) for _ in range(counts[-1]))
-    expected, link = as_hiredis_splits(data), Link(counts)
-    link.receive_in_pieces(rng, data)
+    expected, upstream = as_hiredis_splits(data), Upstream(counts)
+    upstream.receive_in_pieces(rng, data)
 
     replies = (reply for reply in expected if not reply.startswith(b">"))
-    assert [each.reply for each in link.sent] == [b"".join(next(replies) for _ in range(n)) for n in counts]
-    assert link.others == [(push, False) for push in expected if push.startswith(b">")]
+    assert [each.reply for each in upstream.sent] == [
+        b"".join(next(replies) for _ in range(n)) for n in counts
+    ]
+    assert upstream.others == [(push, False) for push in expected if push.startswith(b">")]
     assert split_values(data) == expected
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_transaction_may_be_handed_back_after_any_of_its_replies(seed):
-    rng, link = Random(seed), Link([1, 5, 1])
+    rng, upstream = Random(seed), Upstream([1, 5, 1])
     first, refused = value(rng), b"".join(value(rng) for _ in range(seed % 5)) + b"?- MOVED 1 a:1\r\n"
-    link.receive_in_pieces(rng, first + refused)
-    assert ([each.reply for each in link.sent], link.others) == ([first, None, None], [(refused, True)])
+    upstream.receive_in_pieces(rng, first + refused)
+    assert ([each.reply for each in upstream.sent], upstream.others) == (
+        [first, None, None],
+        [(refused, True)],
+    )
 
 
 def test_attributes_belong_to_the_value_behind_them():

@@ -37,7 +37,7 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
                     return body
         case "SCRIPT|FLUSH":
             for port in server.plain_ports:
-                port.forwarding.scripts.flush(port.forwarding.pool.links)
+                port.forwarding.scripts.flush(port.forwarding.pool.upstreams)
             if session.has_slots or server.gates.is_script_suspended:  # a primary gets the command itself
                 return OK
         case "PUBSUB|NUMPAT":

@@ -1,4 +1,4 @@
-"""Connects the links of the plain port. From then on, the reactor serves them like clients."""
+"""Connects the upstreams of the plain port. From then on, the reactor serves them like clients."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsConnection
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.peer_links import reply_timeout_ms
-from shoal.node.server.state.effects import ClosePlainLink, OpenPlainLink
+from shoal.node.server.state.effects import CloseUpstream, OpenUpstream
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
-    from shoal.node.server.plain.link import Link
+    from shoal.node.server.plain.upstream import Upstream
 
 _PARTITIONED = "it is behind a simulated partition"
 KEEPALIVE_SECONDS = 15
-"""A client that waits in BLPOP sends nothing, and would never notice that its link was cut."""
+"""A client that waits in BLPOP sends nothing, and would never notice that its upstream was cut."""
 
 
-class PlainLinks:
+class UpstreamConnector:
     def __init__(self, reactor: Reactor, certificates: Certificates, system: System = SYSTEM) -> None:
         self._reactor = reactor
         self._server = reactor.server
@@ -39,27 +39,30 @@ class PlainLinks:
         self._unreachable_ids: set[str] = set()
 
     def simulate_partition(self, node_ids: Iterable[str]) -> None:
-        """Close the links to these nodes, and open no new ones."""
+        """Close the upstreams to these nodes, and open no new ones."""
         self._unreachable_ids = set(node_ids)
         for connection in list(self._reactor.connections.values()):
             if self._is_cut(connection.session):
-                cast("Link", connection.session.link).close(_PARTITIONED)
+                cast("Upstream", connection.session.upstream).close(_PARTITIONED)
                 self._reactor.finish_turn()
 
     def _is_cut(self, session: Session) -> bool:
-        return session.link is not None and cast("Link", session.link).node.id in self._unreachable_ids
+        return (
+            session.upstream is not None
+            and cast("Upstream", session.upstream).node.id in self._unreachable_ids
+        )
 
-    def perform(self, effect: OpenPlainLink | ClosePlainLink) -> None:
-        if isinstance(effect, OpenPlainLink):
+    def perform(self, effect: OpenUpstream | CloseUpstream) -> None:
+        if isinstance(effect, OpenUpstream):
             self._open(effect)
         else:
             self._close(effect)
 
-    def _open(self, effect: OpenPlainLink) -> None:
+    def _open(self, effect: OpenUpstream) -> None:
         scope = self._attempts[effect.session.id] = self._system.CancelScope()
         self._reactor.nursery.start_soon(self._connect, effect, scope)
 
-    def _close(self, effect: ClosePlainLink) -> None:
+    def _close(self, effect: CloseUpstream) -> None:
         session = effect.session
         if (scope := self._attempts.pop(session.id, None)) is not None:
             scope.cancel()
@@ -67,7 +70,7 @@ class PlainLinks:
             _reset_on_close(connection.socket, is_wanted=False)
         self._reactor.close_session(session)
 
-    async def _connect(self, effect: OpenPlainLink, scope: trio.CancelScope) -> None:
+    async def _connect(self, effect: OpenUpstream, scope: trio.CancelScope) -> None:
         session = effect.session
         tls = self._certificates.for_slot_migration
         timeout_ms = reply_timeout_ms(self._server.context)
@@ -84,34 +87,34 @@ class PlainLinks:
             if sock is not None:
                 sock.close()
             return
-        assert session.link is not None
+        assert session.upstream is not None
         self._system.update_clocks(self._server.keyspace)
         if sock is not None and self._is_cut(session):
             sock.close()
             sock = None
             problem = _PARTITIONED
         if sock is None:
-            session.link.close(problem)
+            session.upstream.close(problem)
         else:
             _reset_on_close(sock, is_wanted=True)
             limit_retransmission(sock, timeout_ms)
             with suppress(OSError):
                 keep_alive(sock, KEEPALIVE_SECONDS)
             self._reactor.add(Connection(sock, session) if tls is None else TlsConnection(sock, session))  # type: ignore[arg-type]
-            session.link.opened()
+            session.upstream.opened()
         self._reactor.finish_turn()
 
     def _check_room(self) -> None:
-        """Raise OSError above `maxclients` links, so that the node keeps descriptors for its files."""
-        links = len(self._reactor.connections) - len(self._server.sessions) + len(self._attempts)
-        if links > self._server.config.maxclients:
+        """Raise OSError above `maxclients` upstreams, so that the node keeps descriptors for its files."""
+        upstreams = len(self._reactor.connections) - len(self._server.sessions) + len(self._attempts)
+        if upstreams > self._server.config.maxclients:
             raise OSError("the entry has as many links as its maxclients allows")
 
 
 def _reset_on_close(sock: socket.socket, *, is_wanted: bool) -> None:
     """Choose whether closing the socket sends a TCP reset.
 
-    An orderly close acknowledges a pop. So a link is reset unless its client has closed in order.
+    An orderly close acknowledges a pop. So an upstream is reset unless its client has closed in order.
 
     The kernel does that even if this process is killed.
     """

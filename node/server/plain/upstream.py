@@ -1,4 +1,4 @@
-"""A link: the connection on which a proxy sends commands to one primary.
+"""An upstream connection, on which the proxy sends commands to one primary.
 
 A primary that cannot run a command now replies with a *NACK*. It then skips all commands until the proxy
 sends the *fence*, so that none overtakes the retry (go-back-N). `HELD` is the error in a NACK that only means
@@ -20,10 +20,10 @@ from shoal.node.server.cluster.peer_links import client_address_of, printable
 from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
-from shoal.node.server.plain.chosen_pipelines import LinkPipeline, Request, split_values
+from shoal.node.server.plain.chosen_pipelines import Request, UpstreamPipeline, split_values
 from shoal.node.server.plain.splitting import split_by_slot
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import ClosePlainLink
+from shoal.node.server.state.effects import CloseUpstream
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
 from shoal.node.server.state.link_proof import DIFFERENT, UNPROVED
 from shoal.node.server.state.session import Session
@@ -44,8 +44,8 @@ def renamed(config: Config, name: bytes, *arguments: bytes) -> list[bytes]:
     return [name, *arguments]
 
 
-class Identity(NamedTuple):
-    """All that a primary needs to know of a client. Those with the same identity can share a link."""
+class SessionState(NamedTuple):
+    """The state that a primary needs to act for a client. Clients with equal state can share upstreams."""
 
     database: int
     resp: int
@@ -76,12 +76,12 @@ class Refusal(NamedTuple):
     """Whether it was only behind the command that the error is about."""
 
 
-BACKLOG = Refusal(HELD, is_skipped=True)
-"""A NACK for flow control, which counts as no attempt. Compare it by identity."""
+FLOW_CONTROL = Refusal(HELD, is_skipped=True)
+"""A NACK for flow control, which counts as no attempt. Compare it with `is`."""
 
 
 class Sender(Protocol):
-    """What a link tells the client of a request that it will not answer, or is about to send."""
+    """What an upstream tells the client of a request that it will not answer, or is about to send."""
 
     def request_refused(self, request: Request, refusal: Refusal) -> None: ...
 
@@ -90,8 +90,8 @@ class Sender(Protocol):
     def end_if_abandoned(self) -> bool: ...
 
 
-class LinkSession(Session):
-    """Makes the runtime treat a link like a client: it sends `out`, and passes the input to `link`."""
+class UpstreamSession(Session):
+    """Lets the runtime serve an upstream like a client: it sends `out`, and passes input to `upstream`."""
 
     __slots__ = ()
 
@@ -118,7 +118,7 @@ class LinkSession(Session):
         """See `send_bytes`."""
 
 
-class Link(LinkPipeline):
+class Upstream(UpstreamPipeline):
     """A connection to one primary, with its handshake and its handling of NACKs and failures.
 
     No request leaves before the handshake is accepted. Another server would run it as the nodes' user.
@@ -127,25 +127,25 @@ class Link(LinkPipeline):
     def __init__(
         self,
         context: ServerContext,
-        session: LinkSession,
+        session: UpstreamSession,
         node: Node,
-        identity: Identity,
+        session_state: SessionState,
         incarnation_of: Callable[[Node, bytes], Incarnation],
     ) -> None:
         super().__init__(session, context.outgoing)
         self._context = context
         self.node = node
-        self._identity = identity
+        self._session_state = session_state
         self._incarnation_of = incarnation_of
         self.address = client_address_of(node, context.config)
-        session.link = self
+        session.upstream = self
         self.is_closed = False
         self.remote_id: list[bytes] = []
-        """The other node's run id, and its client id for this link. Empty until it has accepted the link."""
+        """The other node's run id, and its client id for this upstream. Empty until the handshake ends."""
         self.scripts: set[bytes] = set()
-        """The digests of the scripts that were loaded through this link."""
-        self.on_push: Callable[[Link, bytes], None] = lambda link, data: None
-        self.on_close: Callable[[Link], None] = lambda link: None
+        """The digests of the scripts that were loaded through this upstream."""
+        self.on_push: Callable[[Upstream, bytes], None] = lambda upstream, data: None
+        self.on_close: Callable[[Upstream], None] = lambda upstream: None
         self.stop_timer: Callable[[Callable[[], None]], None] = lambda timer: None
         self._login = LinkLogin(context, node)
         self._is_introduced = False
@@ -157,12 +157,12 @@ class Link(LinkPipeline):
             self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
 
     def note_delay(self) -> None:
-        """Record that the handshake is slow, so that the link is no longer `is_new` once the clock moves."""
+        """Record that the handshake is slow, so that `is_new` becomes false once the clock moves."""
         self._delayed_ms = self._context.keyspace.steady_ms
 
     @property
     def is_new(self) -> bool:
-        """Whether the link is opening, and that was not found slow before this event-loop iteration.
+        """Whether the upstream is opening, and that was not found slow before this event-loop iteration.
 
         A client that sends EOF meanwhile is not taken to have given up. Elapsed time alone would not do,
         because this process itself may have stalled.
@@ -176,10 +176,10 @@ class Link(LinkPipeline):
             request.count = 1
 
     def opened(self) -> None:
-        """Send the handshake: the nodes' login, the proxy's id and the clients' identity."""
+        """Send the handshake: the nodes' login, the proxy's id and the clients' session state."""
         assert self._context.cluster is not None
         introduction = [b"PLAIN-ENTRY", self._context.cluster.view.myself.id.encode()]
-        database, resp, no_touch, user = self._identity
+        database, resp, no_touch, user = self._session_state
         access = b"NO-TOUCH" if no_touch else b"TOUCH"
         handshake = [b"PLAIN-LINK", self.node.id.encode(), b"%d" % database, b"%d" % resp, access, *user]
         login = [renamed(self._context.config, *command) for command in self._login.commands]
@@ -268,7 +268,7 @@ class Link(LinkPipeline):
         skipped = Refusal(error, is_skipped=True)
         if error == HELD and node is None:
             refused = None
-            skipped = BACKLOG
+            skipped = FLOW_CONTROL
         for request in self._take_requests():
             refusal = Refusal(error, node) if request is refused else skipped
             cast(Sender, request.client).request_refused(request, refusal)
@@ -283,7 +283,7 @@ class Link(LinkPipeline):
         return (request for request in requests if request.client is not None)
 
     def close(self, reason: str, *, in_order: bool = False) -> None:
-        """Close the link. Reads in flight are retried, and the clients of writes are disconnected.
+        """Close the upstream. Reads in flight are retried, and the clients of writes are disconnected.
 
         `in_order` tells the other node that the client has received all replies. Otherwise, under
         `at-least-once-pops`, that node pushes the elements of unacknowledged pops back.
@@ -301,7 +301,7 @@ class Link(LinkPipeline):
             return
         self.is_closed = True
         self.stop_timer(self.note_delay)
-        self._context.effects.append(ClosePlainLink(self.session, in_order))
+        self._context.effects.append(CloseUpstream(self.session, in_order))
         self.on_close(self)
         for request in self._take_requests():
             cast(Sender, request.client).request_refused(request, refusal)

@@ -1,0 +1,128 @@
+"""Opens, shares and closes the proxy's upstream connections to the nodes.
+
+Clients share upstreams if they have the same session state: database, protocol, NO-TOUCH flag and ACL user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from shoal.cluster.state.view import Node
+from shoal.node.server.acl.users import User
+from shoal.node.server.plain.upstream import Incarnation, SessionState, Upstream, UpstreamSession
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.effects import OpenUpstream
+
+IDLE_MS = 60_000
+"""A shared upstream that nobody has used for this long is closed, at most as long again later."""
+_UNRESTRICTED = SessionState(0, 2, False, (b"default", b"~*", b"&*", b"+@all"))
+
+
+class UpstreamSet:
+    """At most one upstream to each primary, all with one session state."""
+
+    def __init__(self, session_state: SessionState, *, is_shared: bool = False) -> None:
+        self.session_state = session_state
+        self.is_shared = is_shared
+        self.by_node: dict[Node, Upstream] = {}
+        self.on_push: Callable[[Upstream, bytes], None] = lambda upstream, data: None
+        self.on_close: Callable[[Upstream], None] = lambda upstream: None
+
+
+class UpstreamPool:
+    def __init__(self, context: ServerContext, default_user: User) -> None:
+        self._context = context
+        self._default_user = default_user
+        self.upstreams: dict[Upstream, UpstreamSet] = {}
+        self._shared: dict[SessionState, UpstreamSet] = {}
+        self._incarnations: dict[Node, Incarnation] = {}
+        self._next_sweep_ms = 0
+
+    def shared(self, session_state: SessionState) -> UpstreamSet:
+        if session_state not in self._shared:
+            self._shared[session_state] = UpstreamSet(session_state, is_shared=True)
+        return self._shared[session_state]
+
+    def upstream_to(self, node: Node, upstreams: UpstreamSet) -> Upstream:
+        """Return the set's upstream to a node, and open it if there is none."""
+        if (upstream := upstreams.by_node.get(node)) is None:
+            context = self._context
+            session = UpstreamSession(context, self._default_user)
+            upstream = upstreams.by_node[node] = Upstream(
+                context, session, node, upstreams.session_state, self._incarnation_of
+            )
+            upstream.on_push = upstreams.on_push
+            upstream.on_close = partial(self._forget, upstreams)
+            self.upstreams[upstream] = upstreams
+            context.effects.append(OpenUpstream(session, *upstream.address))
+        return upstream
+
+    def unblock(self, upstream: Upstream) -> None:
+        """Ask a primary to end the blocking command on `upstream` with an error. The request may get lost.
+
+        It needs an upstream with all permissions. It takes all such upstreams that are open, so that it gets
+        ahead of the next push on any of them.
+        """
+        all_rules = _UNRESTRICTED.user[1:]
+        unrestricted = [
+            upstreams for upstreams in self._shared.values() if upstreams.session_state.user[1:] == all_rules
+        ]
+        connected = [upstreams for upstreams in unrestricted if upstream.node in upstreams.by_node]
+        for upstreams in connected or [self.shared(_UNRESTRICTED)]:
+            self.upstream_to(upstream.node, upstreams).send_internal(
+                b"PLAIN-UNBLOCK", *upstream.remote_id, b"ERROR"
+            )
+
+    def _forget(self, upstreams: UpstreamSet, upstream: Upstream) -> None:
+        del self.upstreams[upstream], upstreams.by_node[upstream.node]
+        upstreams.on_close(upstream)
+
+    def _incarnation_of(self, node: Node, dataset: bytes) -> Incarnation:
+        """Return a node's current incarnation. A new `dataset` ends the previous one.
+
+        `dataset` is the node's run id and its number of full syncs, so it changes when writes may be lost.
+        """
+        incarnation = self._incarnations.get(node)
+        if incarnation is None or incarnation.dataset != dataset:
+            if incarnation is not None:
+                incarnation.is_over = True
+            incarnation = self._incarnations[node] = Incarnation(node, dataset)
+        return incarnation
+
+    def follow_cluster(self) -> None:
+        """Close the upstreams to failed, removed or moved nodes, and end former primaries' incarnations.
+
+        A primary that has only stepped down keeps its upstreams, because it still has to answer them.
+        """
+        cluster = self._context.cluster
+        if cluster is None:
+            return
+        nodes = cluster.view.nodes
+        for node in [n for n in self._incarnations if not n.is_primary or nodes.get(n.id) is not n]:
+            self._incarnations.pop(node).is_over = True
+        for upstream in list(self.upstreams):
+            if upstream.node.is_failing or nodes.get(upstream.node.id) is not upstream.node:
+                upstream.close("it has failed" if upstream.node.is_failing else "it has left the cluster")
+            elif not upstream.node.is_myself and upstream.node.ip != upstream.address[0]:
+                upstream.close("it has moved")  # nothing may ever answer at the old address
+            elif (
+                isinstance(upstream.incarnation, Incarnation)
+                and upstream.incarnation.is_over
+                and upstream.node.is_primary
+            ):
+                upstream.incarnation = self._incarnation_of(upstream.node, upstream.incarnation.dataset)
+
+    def sweep(self) -> None:
+        """Close the shared upstreams that have been idle since the last sweep."""
+        now_ms = self._context.keyspace.steady_ms
+        if now_ms < self._next_sweep_ms:
+            return
+        self._next_sweep_ms = now_ms + IDLE_MS
+        for upstream, upstreams in list(self.upstreams.items()):
+            if upstreams.is_shared and not (upstream.was_used or upstream.requests):
+                upstream.close("it is idle", in_order=True)
+            upstream.was_used = False
+        self._shared = {
+            session_state: upstreams for session_state, upstreams in self._shared.items() if upstreams.by_node
+        }
