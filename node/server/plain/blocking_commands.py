@@ -68,7 +68,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
     data = encode_command(argv)
     if not incarnations:
         requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
-        client.start(Operation(requests, merge, client.dedicated_upstreams, may_block=True))
+        client.start(Operation(requests, merge, client.upstreams.dedicated, may_block=True))
     elif any(each.is_over or each.node.is_failing for each in incarnations):
         client.answer(nothing)
     else:
@@ -78,7 +78,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
         client.start_on(
             operation,
             [
-                client.forwarding.pool.upstream_to(each.node, client.dedicated_upstreams)
+                client.forwarding.pool.upstream_to(each.node, client.upstreams.dedicated)
                 for each in incarnations
             ],
         )

@@ -30,11 +30,9 @@ from typing import NamedTuple, cast
 
 from shoal.cluster.effects import Level
 from shoal.cluster.routing import Refusal as ClusterError
-from shoal.cluster.slots import home_slot
 from shoal.cluster.state.view import Node
 from shoal.node.resp.replies import NULL_ARRAY
 from shoal.node.resp.writer import encode
-from shoal.node.server.acl.description import describe_permissions
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES
 from shoal.node.server.clients.client_list import UNBLOCKED
 from shoal.node.server.clients.nacks import HELD
@@ -42,22 +40,21 @@ from shoal.node.server.plain import merges
 from shoal.node.server.plain.backoff import MAX_DELAY_MS, Backoff
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request, UpstreamPipeline
 from shoal.node.server.plain.client_eof import PROMPT_MS, ClientEof
+from shoal.node.server.plain.client_upstreams import ClientUpstreams, session_state_of
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
 from shoal.node.server.plain.receipts import Receipts
 from shoal.node.server.plain.upstream import FLOW_CONTROL, Incarnation, Refusal, SessionState, Upstream
-from shoal.node.server.plain.upstream_pool import UpstreamSet
 from shoal.node.server.state.client_state import Blocked, BlockReason, ReplyMode
 from shoal.node.server.state.session import Session
 
+_ByNode = dict[object, UpstreamPipeline]
 _UNBLOCKED = b"-%b\r\n" % UNBLOCKED.encode()
 _DIGEST = re.compile(rb"\$40\r\n([0-9a-f]{40})\r\n")
 _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
 """A proxy client must never see a redirect."""
-_NO_SESSION_STATE = SessionState(-1, 0, False, ())
-_UNTRACKED = "it may miss invalidations"
 
 
 class Watch(NamedTuple):
@@ -74,13 +71,8 @@ class PlainClient(ClientPipeline):
         super().__init__(session)
         self.forwarding = forwarding
         self._context = forwarding.context
-        self.dedicated_upstreams = UpstreamSet(_NO_SESSION_STATE)
-        """For commands that keep state on the primary, or would hold up other clients."""
-        self.default_upstreams = self.dedicated_upstreams
-        """For all other commands. Other clients share them, unless this one uses CLIENT TRACKING."""
+        self.upstreams = ClientUpstreams(forwarding, session)
         self.watch: Watch | None = None
-        self.tracked: Upstream | None = None
-        """The upstream on which CLIENT TRACKING is on. See `tracking.py`."""
         self.caching: bytes | None = None
         """The argument of a CLIENT CACHING that applies to the next command."""
         self.on_end: Callable[[], None] = lambda: None
@@ -94,7 +86,6 @@ class PlainClient(ClientPipeline):
         """The requests that wait for a retry, and why."""
         self._backoff = Backoff(self._context)
         self._eof = ClientEof(forwarding, session)
-        self._request_bytes_at_eof = 0
         self._interrupted_upstream: Upstream | None = None
 
     # --- session state -----------------------------------------------------------------------------
@@ -106,92 +97,63 @@ class PlainClient(ClientPipeline):
         if self.requests:
             self._interrupt_blocking()
 
-    def _interrupt_blocking(self) -> None:
-        """Unblock the client's blocking command after EOF or a change of user, until it has returned.
-
-        Closing its upstream instead could lose a popped element.
-        """
-        operation = self._first_operation
-        if operation and operation.timeout and (self._eof.is_at_eof or self.changed_session_state()):
-            if self.in_flight and (upstream := cast(Upstream, self.requests[0].upstream)).remote_id:
-                self._interrupted_upstream = upstream
-                self.forwarding.pool.unblock(upstream)
-            else:
-                self._shorten_timeout(self.requests[0], operation.timeout)
-            self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
-
     def changed_session_state(self) -> SessionState | None:
         """Return the client's session state if it differs from that of its upstreams.
 
-        Also updates `database_slot`: the slot that routes all keys of an unsharded database, or -1.
+        This is asked before each command and retry. It also brings `database_slot` up to date.
         """
         if not self._may_have_changed:
             return None
-        session = self.session
-        user = (session.user.name, *describe_permissions(session.user))
-        session_state = SessionState(session.db.index, session.resp, session.no_touch, user)
-        is_unsharded = session_state.database or self.forwarding.routes.is_single_shard
-        self.database_slot = home_slot(session_state.database) if is_unsharded else -1
-        self._may_have_changed = session_state != self.default_upstreams.session_state
+        session_state = session_state_of(self.session)
+        self.database_slot = self.forwarding.routes.database_slot(session_state.database)
+        self._may_have_changed = session_state != self.upstreams.session_state
         return session_state if self._may_have_changed else None
 
     def enable_fast_path(self) -> None:
-        """Let the compiled fast path forward the next commands, if the client's state allows it."""
-        if not (self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_session_state()):
-            self.fast_path_upstreams = cast(dict[object, UpstreamPipeline], self.default_upstreams.by_node)
-            may_block = self.tracked is None and not self._eof.is_at_eof
-            self.fast_path_blocking_upstreams = (
-                cast(dict[object, UpstreamPipeline], self.dedicated_upstreams.by_node) if may_block else None
-            )
+        """Let compiled code forward the next commands, unless CLIENT CACHING or REPLY applies to them."""
+        if self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_session_state():
+            return
+        upstreams = self.upstreams
+        may_block = upstreams.tracking is None and not self._eof.is_at_eof
+        self.fast_path_upstreams = cast(_ByNode, upstreams.default.by_node)
+        self.fast_path_blocking_upstreams = cast(_ByNode, upstreams.dedicated.by_node) if may_block else None
 
     def switch_upstreams(self, session_state: SessionState) -> None:
-        """Move the client to upstreams with this session state. A request in flight could be overtaken."""
-        self._close_dedicated_upstreams(in_order=self.session.unreceived_pops is None)
+        """Move the client and its refused requests to new upstreams. None may be in flight."""
+        former = self.upstreams.dedicated
+        self.upstreams.switch(session_state)
         self._interrupted_upstream = None
         self.fast_path_upstreams = None
-        former = self.dedicated_upstreams
-        self.dedicated_upstreams = UpstreamSet(session_state)
-        self.default_upstreams = self.forwarding.pool.shared(session_state)
         for operation in filter(None, map(_operation_of, self.requests)):
             if operation.upstreams is former:
-                operation.upstreams = self.dedicated_upstreams
-        session = self.session
-        self.dedicated_upstreams.on_push = lambda upstream, data: session.send_bytes(data)
+                operation.upstreams = self.upstreams.dedicated
 
     def track_on(self, upstream: Upstream | None) -> None:
-        """Send all commands over `upstream` for CLIENT TRACKING, or stop. Nothing may be in flight."""
-        self.tracked = upstream
+        """Record that CLIENT TRACKING is now on for `upstream`, or with None that it is off."""
         self.caching = None
-        watchers = self.forwarding.route_watchers
         self.session_changed()
         if upstream is None:
-            self.default_upstreams = self.forwarding.pool.shared(self.dedicated_upstreams.session_state)
-            self.dedicated_upstreams.on_close = lambda _: None
-            watchers.pop(self._check_tracking, None)
+            self.upstreams.stop_tracking()
         else:
-            self.default_upstreams = self.dedicated_upstreams
-            self.dedicated_upstreams.on_close = lambda _: self._check_tracking()
-            watchers[self._check_tracking] = None
-            self._check_tracking()
+            self.upstreams.start_tracking(upstream, self._tracking_lost)
 
-    def _check_tracking(self) -> None:
-        """Disconnect the client unless its tracking upstream still leads to all keys of its database."""
-        upstream = cast(Upstream, self.tracked)
-        routes = self.forwarding.routes
-        database = self.dedicated_upstreams.session_state.database
-        is_unsharded = database or routes.is_single_shard
-        if upstream.is_closed or not is_unsharded or routes.owners[home_slot(database)] is not upstream.node:
-            self.disconnect(_UNTRACKED)
+    def _tracking_lost(self) -> None:
+        self.disconnect("it may miss invalidations")
+
+    @property
+    def is_sharded(self) -> bool:
+        """Whether its keys are spread over the shards. If not, the owner of `database_slot` has them all."""
+        return self.database_slot < 0
 
     @property
     def keyless_slot(self) -> int:
         """A slot of the shard that runs the client's commands without keys."""
-        return self.database_slot if self.database_slot >= 0 else self.forwarding.routes.nearest_slot
+        return self.forwarding.routes.nearest_slot if self.is_sharded else self.database_slot
 
     @property
     def slot_of_each_shard(self) -> list[int]:
         """One slot of each shard that has keys of the client's database."""
-        return [self.database_slot] if self.database_slot >= 0 else self.forwarding.routes.slot_of_each_shard
+        return self.forwarding.routes.slot_of_each_shard if self.is_sharded else [self.database_slot]
 
     # --- starting ----------------------------------------------------------------------------------
 
@@ -240,7 +202,7 @@ class PlainClient(ClientPipeline):
     def _upstream_for(self, request: Request, node: Node) -> Upstream:
         operation = _operation_of(request)
         return self.forwarding.pool.upstream_to(
-            node, (operation and operation.upstreams) or self.default_upstreams
+            node, (operation and operation.upstreams) or self.upstreams.default
         )
 
     def _send(self, request: Request, upstream: Upstream, *, asking: bool = False) -> None:
@@ -263,14 +225,6 @@ class PlainClient(ClientPipeline):
         self._refusals.pop(request, None)
         upstream.send(request)
 
-    def _shorten_timeout(self, request: Request, timeout: Timeout) -> None:
-        """Rewrite a blocking request with the rest of its timeout. After EOF, that is a millisecond."""
-        ends_ms = 0 if self._eof.is_at_eof else timeout.ends_ms
-        if ends_ms is not None:
-            self.request_bytes -= len(request.data)
-            request.data = timeout.with_timeout(max(ends_ms - self.session.steady_ms, 1))
-            self.request_bytes += len(request.data)
-
     def part_answered(self, request: Request) -> None:
         """Take the reply to an operation's request. After the last, start its next round or reply."""
         operation = cast(Operation, request.operation)
@@ -287,6 +241,42 @@ class PlainClient(ClientPipeline):
         reply = operation.merge(replies)
         if not operation.is_silent:
             self.session.send_bytes(reply)
+
+    # --- blocking commands -------------------------------------------------------------------------
+
+    def _shorten_timeout(self, request: Request, timeout: Timeout) -> None:
+        """Rewrite a blocking request with the rest of its timeout. After EOF, that is a millisecond."""
+        ends_ms = 0 if self._eof.is_at_eof else timeout.ends_ms
+        if ends_ms is not None:
+            self.request_bytes -= len(request.data)
+            request.data = timeout.with_timeout(max(ends_ms - self.session.steady_ms, 1))
+            self.request_bytes += len(request.data)
+
+    def unblock_locally(self, error: bytes | None) -> bool:
+        """End a blocking command that no primary has at the moment. Returns whether there was one."""
+        operation = None if self.in_flight else self._first_operation
+        if operation is None or operation.timeout is None:
+            return False
+        self._fail(operation.requests, error or encode(NULL_ARRAY, self.session.resp))
+        return True
+
+    def _interrupt_blocking(self) -> None:
+        """Unblock the client's blocking command after EOF or a change of user, until it has returned.
+
+        Closing its upstream instead could lose a popped element.
+        """
+        operation = self._first_operation
+        if operation is None or operation.timeout is None:
+            return
+        if not (self._eof.is_at_eof or self.changed_session_state()):
+            return
+        upstream = cast(Upstream, self.requests[0].upstream)
+        if self.in_flight and upstream.remote_id:  # the command has left the proxy
+            self._interrupted_upstream = upstream
+            self.forwarding.pool.unblock(upstream)
+        else:
+            self._shorten_timeout(self.requests[0], operation.timeout)
+        self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self._interrupt_blocking)
 
     def _handle_interruption(self, operation: Operation, request: Request) -> bool:
         """If the proxy itself has ended a blocking command, drop or retry it, and return True.
@@ -356,8 +346,8 @@ class PlainClient(ClientPipeline):
 
         A client that tracks keys on that upstream is disconnected, because it may miss invalidations.
         """
-        if request.upstream is self.tracked:
-            self.disconnect(_UNTRACKED)
+        if request.upstream is self.upstreams.tracking:
+            self._tracking_lost()
             return
         self.in_flight -= 1
         if refusal.is_final:
@@ -408,7 +398,7 @@ class PlainClient(ClientPipeline):
         if (
             session_state := self.changed_session_state()
         ) is not None or self._interrupted_upstream is not None:
-            self.switch_upstreams(session_state or self.dedicated_upstreams.session_state)
+            self.switch_upstreams(session_state or self.upstreams.session_state)
             if not self.requests:  # it was tracking on the old upstreams
                 return
         if refusal.node is not None and not refusal.node.is_failing and _fallback_of(first) is None:
@@ -433,13 +423,15 @@ class PlainClient(ClientPipeline):
 
     def _is_ready_for_replies(self) -> bool:
         """Whether the client still reads. If not, this disconnects it or schedules `retry` again."""
-        has_reply_since_eof = self.request_bytes < self._request_bytes_at_eof
-        if (has_reply_since_eof and self._eof.awaits_reset(self.retry)) or self.end_if_abandoned():
+        if self._eof.has_got_reply(self) and self._eof.awaits_reset(self.retry):
             return False
-        if is_behind := self.session.out_bytes > MAX_UNSENT_BYTES:
+        if self.end_if_abandoned():
+            return False
+        if self.session.out_bytes > MAX_UNSENT_BYTES:
             self._backoff.restart_timeout()
             self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
-        return not is_behind
+            return False
+        return True
 
     def _reply_if_expired(self, request: Request, refusal: Refusal) -> bytes | None:
         """Return the final reply of a refused request that has timed out, or None if it may be retried."""
@@ -458,14 +450,6 @@ class PlainClient(ClientPipeline):
         has_more = session.has_input or (session.blocked is not None and session.blocked.retry is not None)
         self._backoff.record_timeout(has_more_commands=has_more)
         return b"-%b\r\n" % (_UNSETTLED if error.startswith(_REDIRECTS) else error)
-
-    def unblock_locally(self, error: bytes | None) -> bool:
-        """End a blocking command that no primary has at the moment. Returns whether there was one."""
-        operation = None if self.in_flight else self._first_operation
-        if operation is None or operation.timeout is None:
-            return False
-        self._fail(operation.requests, error or encode(NULL_ARRAY, self.session.resp))
-        return True
 
     def _fail(self, requests: list[Request], reply: bytes) -> None:
         for request in requests:
@@ -486,13 +470,7 @@ class PlainClient(ClientPipeline):
         """
         operation = self._first_operation
         self.fast_path_blocking_upstreams = None
-        has_new_upstream = any(
-            each.upstream and cast(Upstream, each.upstream).is_new for each in self.requests
-        )
-        self._eof.input_ended(
-            is_stuck=bool(self.requests) and not (has_new_upstream or self.session.out_bytes)
-        )
-        self._request_bytes_at_eof = self.request_bytes
+        self._eof.input_ended(self)
         is_uninterruptible = operation and operation.may_block and operation.timeout is None
         if is_uninterruptible or (self._eof.forbids_sending and self._can_withdraw()):
             self._abandon()
@@ -507,7 +485,7 @@ class PlainClient(ClientPipeline):
         first = self.requests[0]
         upstream = first.upstream
         if first in self._refusals or (
-            upstream and (upstream.incarnation is None or upstream is self.tracked)
+            upstream and (upstream.incarnation is None or upstream is self.upstreams.tracking)
         ):
             return True
         operation = _operation_of(first)
@@ -528,7 +506,7 @@ class PlainClient(ClientPipeline):
 
     def _abandon(self) -> None:
         self.disconnect("it has hung up while a command was waiting")
-        self._close_dedicated_upstreams(in_order=False)
+        self.upstreams.close_dedicated(acknowledges_pops=False)
 
     def outcome_unknown(self, reason: str) -> None:
         """Disconnect the client, because its write may or may not have run."""
@@ -546,11 +524,12 @@ class PlainClient(ClientPipeline):
 
     def end(self) -> None:
         """Release the client's requests and upstreams, once its connection is closed."""
-        in_order = (self.has_received_all or self.session.unreceived_pops is None) and not self.requests
+        has_received_pops = self.has_received_all or self.session.unreceived_pops is None
+        acknowledges_pops = has_received_pops and not self.requests
         self._drop_requests()
-        if self.tracked is not None:
+        if self.upstreams.tracking is not None:
             self.track_on(None)
-        self._close_dedicated_upstreams(in_order=in_order)
+        self.upstreams.close_dedicated(acknowledges_pops=acknowledges_pops)
         self.on_end()
         self.on_end = lambda: None
         self.session.forwarding = None
@@ -570,10 +549,6 @@ class PlainClient(ClientPipeline):
         self.in_flight = 0
         self.is_paused = False
 
-    def _close_dedicated_upstreams(self, *, in_order: bool) -> None:
-        for upstream in list(self.dedicated_upstreams.by_node.values()):
-            upstream.close("its client has gone", in_order=in_order)
-
 
 def _operation_of(request: Request) -> Operation | None:
     """Return a request's operation. For a blocking command of the fast path, create it on first use."""
@@ -581,7 +556,7 @@ def _operation_of(request: Request) -> Operation | None:
         argv = list(map(merges.text, merges.elements(request.data)))
         timeout = timeout_for(client.session, client.forwarding.table.find(argv), argv, request.sent_ms)
         request.operation = Operation(
-            [request], upstreams=client.dedicated_upstreams, timeout=timeout, may_block=bool(timeout)
+            [request], upstreams=client.upstreams.dedicated, timeout=timeout, may_block=bool(timeout)
         )
         request.sent_ms = None
     return cast(Operation | None, request.operation)

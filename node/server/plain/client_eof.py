@@ -21,9 +21,11 @@ A *NACK* is a primary's reply that it has not run a command.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import cast
 
-from shoal.node.server.plain.chosen_pipelines import Request
+from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request
 from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.upstream import Upstream
 from shoal.node.server.state.session import Session
 
 PROMPT_MS = 100
@@ -41,17 +43,28 @@ class ClientEof:
         self.has_waited = False
         """Whether one of the client's outstanding requests has had to wait."""
         self.progress_ms = 0
+        """When the client last resumed after a pause."""
+        self._request_bytes_at_eof = 0
         self._resumes_ms = 0
         self._first_request: Request | None = None
         self._stalls_ms = 0
 
-    def input_ended(self, *, is_stuck: bool) -> None:
-        """Record the EOF and whether it is late. `is_stuck` means that the client awaits a primary."""
+    def input_ended(self, client: ClientPipeline) -> None:
+        """Record the EOF, and whether the client seems to have given up on a primary or on this process."""
         session = self._session
         self.is_at_eof = True
+        self._request_bytes_at_eof = client.request_bytes
+        upstreams = [cast(Upstream, each.upstream) for each in client.requests if each.upstream is not None]
+        is_connecting = any(upstream.is_new for upstream in upstreams)
+        awaits_primary = bool(client.requests) and not is_connecting and not session.out_bytes
         idle_ms = session.steady_ms - max(session.last_seen_ms, self.progress_ms)
-        self.is_late = is_stuck and idle_ms >= PROMPT_MS
-        self.has_waited |= session.last_seen_ms < self._forwarding.resumed_ms + PROMPT_MS
+        self.is_late = awaits_primary and idle_ms >= PROMPT_MS
+        was_sent_to_hung_proxy = session.last_seen_ms < self._forwarding.resumed_ms + PROMPT_MS
+        self.has_waited |= was_sent_to_hung_proxy
+
+    def has_got_reply(self, client: ClientPipeline) -> bool:
+        """Whether the client's queue has shrunk since its EOF, so that a TCP reset may be on its way."""
+        return client.request_bytes < self._request_bytes_at_eof
 
     def has_stalled(self, first_request: Request | None) -> bool:
         """Whether all calls in the last `SILENCE_MS` have named this request, and no reply was unsent."""

@@ -71,7 +71,7 @@ class ClusterInfo:
         totals = None if wanted else self._recent(client)
         if totals is None:
             is_quick = "keysizes" not in wanted  # that scans all keys
-            upstreams = self._upstreams if is_quick else client.dedicated_upstreams
+            upstreams = self._upstreams if is_quick else client.upstreams.dedicated
             totals = _Totals(
                 client.forwarding,
                 upstreams,

@@ -41,8 +41,7 @@ class Monitor:
     def end(self) -> None:
         self._is_on = False
         self._monitors.remove(self._client.session)
-        for upstream in list(self._upstreams.by_node.values()):
-            upstream.close("its client has gone")
+        self._upstreams.close_all()
 
     def _confirm(self, fan_out: FanOut) -> None:
         error = fan_out.failure or next(filter(merges.is_error, fan_out.replies.values()), None)

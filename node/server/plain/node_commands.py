@@ -39,7 +39,7 @@ class NodeCommands:
         wants_all = entry.spec.runs_on is RunsOn.WORKING_NODES
         fan_out = FanOut(
             self._forwarding,
-            client.dedicated_upstreams
+            client.upstreams.dedicated
             if entry.spec.plug_in
             else upstreams,  # a plug-in may look at its client
             encode_node_local(argv),
@@ -55,11 +55,11 @@ class NodeCommands:
         """
         self._forwarding.scripts.note(entry.spec.name, argv)
         upstreams = (
-            client.dedicated_upstreams
+            client.upstreams.dedicated
             if command_traits.needs_dedicated_upstream(entry)
-            else client.default_upstreams
+            else client.upstreams.default
         )
-        is_best_effort = entry.spec.group == "scripting" and upstreams is client.default_upstreams
+        is_best_effort = entry.spec.group == "scripting" and upstreams is client.upstreams.default
         fan_out = FanOut(
             self._forwarding, upstreams, encode_command(argv), _owns_slots, is_best_effort=is_best_effort
         )
@@ -140,7 +140,7 @@ class NodeCommands:
             return 1
         upstreams = [
             upstream
-            for upstream in target.dedicated_upstreams.by_node.values()
+            for upstream in target.upstreams.dedicated.by_node.values()
             if upstream.requests and upstream.remote_id
         ]
         return [b" ".join([upstream.node.id.encode(), *upstream.remote_id]) for upstream in upstreams] or 0
@@ -171,7 +171,7 @@ def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes
     requests = [Request(encode_command([b"PLAIN-UNBLOCK", *remote_ids[n.id], how]), 0, True) for n in nodes]
     operation = Operation(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
     client.start_on(
-        operation, [client.forwarding.pool.upstream_to(node, client.dedicated_upstreams) for node in nodes]
+        operation, [client.forwarding.pool.upstream_to(node, client.upstreams.dedicated) for node in nodes]
     )
 
 
@@ -179,7 +179,7 @@ def count_shard_subscribers(client: PlainClient, entry: CommandEntry, argv: Argu
     """PUBSUB SHARDNUMSUB asks where the client's SPUBLISH would go."""
     by_slot: dict[int, list[bytes]] = defaultdict(list)
     for channel in argv[2:]:
-        by_slot[client.database_slot if client.database_slot >= 0 else key_slot(channel)].append(channel)
+        by_slot[key_slot(channel) if client.is_sharded else client.database_slot].append(channel)
 
     def merge(replies: list[bytes]) -> bytes:
         found = {merges.text(pair[0]): pair for reply in replies for pair in merges.pairs(reply)}

@@ -254,7 +254,7 @@ class PlainPort:
         handler = self._handlers[entry]
         if handler is _refuse_always:
             handler(client, entry, argv)
-        if not command_traits.may_be_queued(entry, is_unsharded=client.database_slot >= 0):
+        if not command_traits.may_be_queued(entry, is_unsharded=not client.is_sharded):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
@@ -285,7 +285,7 @@ class PlainPort:
         So does a pop under `at-least-once-pops`: if that upstream breaks, the primary pushes the element
         back.
         """
-        parts = Parts({client.database_slot: argv}) if client.database_slot >= 0 else parts_of(entry, argv)
+        parts = Parts({client.database_slot: argv}) if not client.is_sharded else parts_of(entry, argv)
         requests = [
             Request(
                 encode_command(part),
@@ -301,13 +301,13 @@ class PlainPort:
         if entry.spec.name == "XREAD":
             blocking_commands.pin_stream_ids(operation, client.session, entry, argv)
         if self._is_tracked_pop(entry):
-            operation.upstreams = client.dedicated_upstreams
+            operation.upstreams = client.upstreams.dedicated
             operation.merge = partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
         is_blocking_plug_in = bool(entry.spec.plug_in and entry.flag_bits & Flag.BLOCKING)
         operation.may_block = operation.timeout is not None or is_blocking_plug_in
         if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_upstream(entry):
-            operation.upstreams = client.dedicated_upstreams
+            operation.upstreams = client.upstreams.dedicated
         client.start(operation)
 
     def _ask_only_shard(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -329,7 +329,7 @@ class PlainPort:
             client.start(operation_for_all_slots(routes, argv, merge, is_write=entry.is_write))
 
     def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        handler = self._forward if client.database_slot >= 0 else self.node_commands.ask_database
+        handler = self._forward if not client.is_sharded else self.node_commands.ask_database
         handler(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -364,7 +364,7 @@ def _exclusive_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -
     Commands are in flight together only if this value is equal. So a PUBLISH cannot overtake a write that
     went to another shard.
     """
-    if client.database_slot >= 0 or client.session.transaction is not None:
+    if not client.is_sharded or client.session.transaction is not None:
         return -1
     has_keys = entry.names_keys and not (entry.script_at and argv[2:3] == [b"0"])
     return -1 if has_keys else client.keyless_slot
@@ -381,7 +381,7 @@ def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
     data = encode_command(argv)
-    upstreams = client.dedicated_upstreams if command_traits.needs_dedicated_upstream(entry) else None
+    upstreams = client.upstreams.dedicated if command_traits.needs_dedicated_upstream(entry) else None
     client.start(
         Operation([Request(data, slot, command_traits.may_write(entry)) for slot in slots], merge, upstreams)
     )
@@ -390,13 +390,13 @@ def _send_to_each(
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     merge = merges.unless_failed(merges.first, is_write=True)
     operation = operation_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
-    operation.upstreams = client.dedicated_upstreams
+    operation.upstreams = client.upstreams.dedicated
     client.start(operation)
 
 
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """Send SCAN to the database's primary, or in database 0 to the owner of the slot in its cursor."""
-    slot = client.database_slot if client.database_slot >= 0 else parse_cursor(argv[1]) % SLOT_COUNT
+    slot = parse_cursor(argv[1]) % SLOT_COUNT if client.is_sharded else client.database_slot
     client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
 
 

@@ -31,6 +31,10 @@ class Routes:
         """Whether the cluster runs as a single shard, so that database 0 is unsharded too."""
         self._primaries: list[tuple[Node, int, bool]] = []
 
+    def database_slot(self, database: int) -> int:
+        """Return the slot whose owner has all keys of a database, or -1 if the database is sharded."""
+        return home_slot(database) if database or self.is_single_shard else -1
+
     def by_shard(self, slots: int) -> list[int]:
         """Divide a slot set among its owners. The slots without one are a part too."""
         parts = [slots & owned for _, owned, _ in self._primaries]

@@ -173,7 +173,7 @@ class Subscriber:
         """
         client = self._client
         if kind is Kind.SHARD:
-            return client.database_slot if client.database_slot >= 0 else key_slot(name), False
+            return key_slot(name) if client.is_sharded else client.database_slot, False
         if not classes_heard(kind, name) or self._is_catch_all(kind, name):
             return client.keyless_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)

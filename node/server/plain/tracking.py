@@ -40,12 +40,12 @@ def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
                 client.session_changed()
         return replies[0]
 
-    client.start(Operation([request], remember, client.dedicated_upstreams))
+    client.start(Operation([request], remember, client.upstreams.dedicated))
 
 
 def _check_possible(client: PlainClient, options: Arguments) -> None:
     """Raise CommandError if the plain port cannot track with these options, or in this database."""
-    if client.database_slot < 0:
+    if client.is_sharded:
         raise CommandError(
             "ERR On the plain port, CLIENT TRACKING needs a database above 0. SELECT one first."
         )
@@ -63,13 +63,13 @@ def command_started(client: PlainClient, entry: CommandEntry | None) -> None:
     The PING uses up the flag on the primary, which would otherwise apply it to a later read.
     """
     is_over = client.session.transaction is None and not (entry and entry.spec.name.startswith("CLIENT|"))
-    if is_over and client.tracked is not None:
+    if is_over and client.upstreams.tracking is not None:
         client.caching = None
-        client.tracked.send_internal(b"PING")
+        client.upstreams.tracking.send_internal(b"PING")
 
 
 def reset(client: PlainClient) -> None:
     """Turn tracking off, for RESET."""
-    if client.tracked is not None:
+    if client.upstreams.tracking is not None:
         client.track_on(None)
-        client.switch_upstreams(client.dedicated_upstreams.session_state)  # closes the upstream
+        client.switch_upstreams(client.upstreams.session_state)  # closes the upstream

@@ -37,8 +37,8 @@ def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     if client.session.transaction is not None:
         client.answer(b"-ERR WATCH inside MULTI is not allowed\r\n")
         return
-    slot = client.database_slot if client.database_slot >= 0 else entry.slot(argv)
-    if slot == SEVERAL_SLOTS or (client.database_slot < 0 and client.watch and client.watch.slot != slot):
+    slot = entry.slot(argv) if client.is_sharded else client.database_slot
+    if slot == SEVERAL_SLOTS or (client.is_sharded and client.watch and client.watch.slot != slot):
         raise CommandError(CROSS_SLOT)
     request = Request(encode_command(argv), slot, False)
 
@@ -50,7 +50,7 @@ def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
             client.watch = Watch(slot, cast(Upstream, request.upstream))
         return replies[0]
 
-    client.start(Operation([request], remember, client.dedicated_upstreams))
+    client.start(Operation([request], remember, client.upstreams.dedicated))
 
 
 def unwatch(client: PlainClient) -> None:
@@ -126,7 +126,7 @@ def _operation_for(
     """
     config = client.forwarding.context.config
     slots = {client.database_slot}
-    if client.database_slot < 0:
+    if client.is_sharded:
         slots = set(map(key_slot, keys_of(transaction, entry, argv)))
         if client.watch is not None:
             slots.add(client.watch.slot)

@@ -29,6 +29,11 @@ class UpstreamSet:
         self.on_push: Callable[[Upstream, bytes], None] = lambda upstream, data: None
         self.on_close: Callable[[Upstream], None] = lambda upstream: None
 
+    def close_all(self, *, in_order: bool = False) -> None:
+        """Close the upstreams of a client that no longer needs them. Without `in_order`, they are reset."""
+        for upstream in list(self.by_node.values()):
+            upstream.close("its client has gone", in_order=in_order)
+
 
 class UpstreamPool:
     def __init__(self, context: ServerContext, default_user: User) -> None:
