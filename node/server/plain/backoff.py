@@ -43,6 +43,7 @@ class Backoff:
         return self._context.keyspace.steady_ms + self._context.rng.randint(delay_ms // 2, delay_ms)
 
     def restart_timeout(self) -> None:
+        """Count the timeout from now: for a new request, or after a wait that is not due to an outage."""
         self._since_ms = self._context.keyspace.steady_ms
 
     @property
@@ -57,5 +58,6 @@ class Backoff:
         return self._context.keyspace.steady_ms < self._outage_known_until_ms
 
     def record_timeout(self, *, has_more_commands: bool) -> None:
+        """Note that a request has timed out, so that the rest of its pipeline does not wait again."""
         now_ms = self._context.keyspace.steady_ms
         self._outage_known_until_ms = now_ms + SAME_OUTAGE_MS if has_more_commands else 0

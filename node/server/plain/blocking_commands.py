@@ -32,13 +32,16 @@ def pin_stream_ids(operation: Operation, session: Session, entry: CommandEntry, 
         return
 
     def encoded(line: Arguments) -> bytes:
+        """Encode a command with the rest of the timeout, and make it the one that a retry sends."""
         operation.timeout = Timeout(ends_ms, partial(with_timeout, entry, line))
         return with_timeout(entry, line, 0 if ends_ms is None else max(ends_ms - session.steady_ms, 1))
 
     def wait(replies: list[bytes]) -> list[Request]:
+        """Return the blocking XREAD if PLAIN-XREAD has replied with ids, rather than with entries."""
         if not replies[0].startswith(b"$"):
             return []
-        return [Request(encoded([*argv[:-count], *replies[0].split()[1:]]), first.slot, False)]
+        ids = replies[0].split()[1:]
+        return [Request(encoded([*argv[:-count], *ids]), first.slot, may_write=False)]
 
     first.data = encoded([b"PLAIN-XREAD", *argv[1:]])
     operation.follow_up = wait
@@ -49,7 +52,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
 
     How it arises: a primary has been replaced since the write, or has restarted.
     Why it matters: its successor would count replicas that never had the write.
-    The rule: then the count is 0, and it stays so until the client writes again.
+    The rule: its incarnation is then over. The count is 0, and it stays so until the client writes again.
     """
     nothing = b":0\r\n"
     least = merges.least
@@ -67,18 +70,12 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
 
     data = encode_command(argv)
     if not incarnations:
-        requests = [Request(data, slot, False) for slot in client.slot_of_each_shard]
+        requests = [Request(data, slot, may_write=False) for slot in client.slot_of_each_shard]
         client.start(Operation(requests, merge, client.upstreams.dedicated, may_block=True))
     elif any(each.is_over or each.node.is_failing for each in incarnations):
         client.answer(nothing)
     else:
-        operation = Operation(
-            [Request(data, 0, False) for _ in incarnations], merge, may_block=True, fallback=nothing
-        )
-        client.start_on(
-            operation,
-            [
-                client.forwarding.pool.upstream_to(each.node, client.upstreams.dedicated)
-                for each in incarnations
-            ],
-        )
+        pool = client.forwarding.pool
+        upstreams = [pool.upstream_to(each.node, client.upstreams.dedicated) for each in incarnations]
+        requests = [Request(data, slot=0, may_write=False) for _ in upstreams]
+        client.start_on(Operation(requests, merge, may_block=True, fallback=nothing), upstreams)

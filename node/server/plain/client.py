@@ -16,9 +16,8 @@ The rules:
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
 
-An *operation* is one command's requests. If it has a *fallback*, they are valid only on their upstream, as
-EXEC after WATCH is, and get that reply instead of another route. `HELD` is the NACK of a command that must
-wait, as in CLIENT PAUSE, and `FLOW_CONTROL` is the NACK for flow control. Neither times out.
+An `Operation` with a `fallback` is valid only on its upstream, as EXEC after WATCH is, and gets that reply
+instead of another route. Two NACKs never time out: `FLOW_CONTROL`, and `HELD`, as during CLIENT PAUSE.
 """
 
 from __future__ import annotations
@@ -80,7 +79,7 @@ class PlainClient(ClientPipeline):
         self.has_received_all = False
         """Whether it has closed its connection in order, which acknowledges its pops."""
         self.waited_for: list[Incarnation] = []
-        """The incarnations that its last WAIT was about."""
+        """The primaries that its last WAIT asked."""
         self._may_have_changed = True
         self._refusals: dict[Request, Refusal] = {}
         """The requests that wait for a retry, and why."""
@@ -175,12 +174,13 @@ class PlainClient(ClientPipeline):
 
     def answer(self, reply: bytes, *, is_pushed: bool = False) -> None:
         """Reply to the running command from here, after the earlier ones."""
-        request = Request(b"", 0, False)
+        request = Request(b"", slot=0, may_write=False)
         request.reply = reply
         self._enqueue(Operation([request], is_pushed=is_pushed))
         self.pass_replies()
 
     def _enqueue(self, operation: Operation) -> None:
+        """Queue an operation's requests, and apply CLIENT REPLY OFF or SKIP to its reply."""
         session = self.session
         operation.is_silent |= session.reply_mode is not ReplyMode.ON and not operation.is_pushed
         if session.reply_mode is ReplyMode.SKIP:
@@ -193,28 +193,25 @@ class PlainClient(ClientPipeline):
         """Send a request to the owner of its slot, or queue it for a retry if there is none."""
         if (node := self.forwarding.routes.owners[request.slot]) is None:
             error = self._refusals.get(request, _NO_OWNER).error
-            self._queue_for_retry(
-                request, _NO_OWNER if error.startswith((HELD, *_REDIRECTS)) else Refusal(error)
-            )
+            is_outdated = error.startswith((HELD, *_REDIRECTS))
+            self._queue_for_retry(request, _NO_OWNER if is_outdated else Refusal(error))
         else:
             self._send(request, self._upstream_for(request, node))
 
     def _upstream_for(self, request: Request, node: Node) -> Upstream:
         operation = _operation_of(request)
-        return self.forwarding.pool.upstream_to(
-            node, (operation and operation.upstreams) or self.upstreams.default
-        )
+        chosen = None if operation is None else operation.upstreams
+        return self.forwarding.pool.upstream_to(node, chosen or self.upstreams.default)
 
     def _send(self, request: Request, upstream: Upstream, *, asking: bool = False) -> None:
         """Send a request, after the commands that prepare its upstream: SCRIPT LOAD, CACHING and ASKING."""
-        if upstream.incarnation is None and not upstream.requests:
+        if upstream.is_opening and not upstream.requests:
             self.forwarding.call_at(self.session.steady_ms + PROMPT_MS, upstream.note_delay)
             upstream.stop_timer = self.forwarding.cancel
-        if (operation := _operation_of(request)) is not None and operation.scripts:
+        operation = _operation_of(request)
+        if operation is not None and operation.scripts:
             self.forwarding.scripts.provide(upstream, operation.scripts)
-        elif (
-            operation is None
-        ):  # the compiled fast path has sent it first, on an upstream that had its scripts
+        elif operation is None:  # the fast path has sent it first, on an upstream that had its scripts
             self.forwarding.scripts.provide(upstream, _DIGEST.findall(request.data))
         if operation and operation.timeout and (self._eof.is_at_eof or request in self._refusals):
             self._shorten_timeout(request, operation.timeout)
@@ -253,7 +250,7 @@ class PlainClient(ClientPipeline):
             self.request_bytes += len(request.data)
 
     def unblock_locally(self, error: bytes | None) -> bool:
-        """End a blocking command that no primary has at the moment. Returns whether there was one."""
+        """For CLIENT UNBLOCK, end a blocking command that awaits a retry. Returns whether there was one."""
         operation = None if self.in_flight else self._first_operation
         if operation is None or operation.timeout is None:
             return False
@@ -286,17 +283,14 @@ class PlainClient(ClientPipeline):
         """
         if self._eof.is_at_eof and request.reply == encode(NULL_ARRAY, self.session.resp):
             self._abandon()
-        elif (
-            request.reply == _UNBLOCKED
-            and self._interrupted_upstream
-            and request.upstream is self._interrupted_upstream
-        ):
-            request.reply = None
-            request.operation = operation
-            self.add(request)
-            self._queue_for_retry(request, Refusal(HELD))
-        else:
+            return True
+        was_interrupted = self._interrupted_upstream and request.upstream is self._interrupted_upstream
+        if not was_interrupted or request.reply != _UNBLOCKED:
             return False
+        request.reply = None
+        request.operation = operation
+        self.add(request)
+        self._queue_for_retry(request, Refusal(HELD))
         return True
 
     # --- pausing -----------------------------------------------------------------------------------
@@ -359,6 +353,7 @@ class PlainClient(ClientPipeline):
         self.pass_replies()
 
     def _queue_for_retry(self, request: Request, refusal: Refusal) -> None:
+        """Keep a refused request, and pause the client so that no later command overtakes it."""
         self._refusals[request] = refusal
         if refusal is FLOW_CONTROL and request is self._backoff.request:
             self._backoff.request = None  # a delay would put it behind all others again
@@ -386,25 +381,25 @@ class PlainClient(ClientPipeline):
         if self.in_flight or not waiting or not self._is_ready_for_replies():
             return
         first = waiting[0]
-        refusal = self._refusals[waiting[0]]
+        refusal = self._refusals[first]
         if (reply := self._reply_if_expired(first, refusal)) is not None:
             self._fail(waiting, reply)
             return
-        if sum(len(request.reply or b"") for request in self.requests) > MAX_UNSENT_BYTES:
+        buffered_bytes = sum(len(request.reply or b"") for request in self.requests)
+        if buffered_bytes > MAX_UNSENT_BYTES:  # resend only those that hold back the buffered replies
             waiting = list(takewhile(lambda request: request.reply is None, self.requests))
         if refusal is FLOW_CONTROL:
             del waiting[self.window :]  # the large replies have shrunk it
         self._backoff.attempts += 1
-        if (
-            session_state := self.changed_session_state()
-        ) is not None or self._interrupted_upstream is not None:
+        session_state = self.changed_session_state()
+        # A late PLAIN-UNBLOCK would end the retry too, if that took the interrupted upstream.
+        if session_state is not None or self._interrupted_upstream is not None:
             self.switch_upstreams(session_state or self.upstreams.session_state)
             if not self.requests:  # it was tracking on the old upstreams
                 return
         if refusal.node is not None and not refusal.node.is_failing and _fallback_of(first) is None:
-            self._send(
-                first, self._upstream_for(first, refusal.node), asking=refusal.error.startswith(b"ASK ")
-            )
+            redirected = self._upstream_for(first, refusal.node)
+            self._send(first, redirected, asking=refusal.error.startswith(b"ASK "))
             return
         self._resend(waiting)
 
@@ -452,6 +447,7 @@ class PlainClient(ClientPipeline):
         return b"-%b\r\n" % (_UNSETTLED if error.startswith(_REDIRECTS) else error)
 
     def _fail(self, requests: list[Request], reply: bytes) -> None:
+        """Give up on the refused requests, and answer each with `reply`."""
         for request in requests:
             request.reply = reply
         self._refusals.clear()
@@ -483,10 +479,10 @@ class PlainClient(ClientPipeline):
         if not self.requests:
             return False
         first = self.requests[0]
-        upstream = first.upstream
-        if first in self._refusals or (
-            upstream and (upstream.incarnation is None or upstream is self.upstreams.tracking)
-        ):
+        upstream = cast(Upstream | None, first.upstream)
+        if first in self._refusals:
+            return True
+        if upstream is not None and (upstream.is_opening or upstream is self.upstreams.tracking):
             return True
         operation = _operation_of(first)
         return operation is not None and (operation.may_block or operation.fallback is not None)
@@ -505,6 +501,7 @@ class PlainClient(ClientPipeline):
         return is_abandoned
 
     def _abandon(self) -> None:
+        """Drop a client that has hung up, and reset its upstreams so that no waiting command runs."""
         self.disconnect("it has hung up while a command was waiting")
         self.upstreams.close_dedicated(acknowledges_pops=False)
 
@@ -537,6 +534,7 @@ class PlainClient(ClientPipeline):
         self.session.unreceived_pops = None
 
     def _drop_requests(self) -> None:
+        """Cancel the client's timers and unsent requests. Replies to the others will be discarded."""
         for request in self.requests:
             request.client = None
             request.operation = None

@@ -26,10 +26,10 @@ def refusal_of(entry: CommandEntry) -> str | None:
     return f"ERR '{spec.full_name}' is not available on the plain port. {advice}"
 
 
-def may_be_queued(entry: CommandEntry, *, is_unsharded: bool) -> bool:
+def may_be_queued(entry: CommandEntry, *, is_sharded: bool) -> bool:
     """Whether a command may be in a transaction, which runs on one primary.
 
-    `is_unsharded` means that this primary has all keys of the database.
+    `is_sharded` means that this primary has only some keys of the database.
 
     Refused are the commands that change the client's connection to the proxy (`ENTRY`, subscriptions), those
     that must reach all nodes or shards, and those for which one shard's reply would be incomplete.
@@ -41,10 +41,11 @@ def may_be_queued(entry: CommandEntry, *, is_unsharded: bool) -> bool:
         return False
     if place is RunsOn.ENTRY or entry.spec.name == "FLUSHALL":
         return False
-    return is_unsharded or not entry.spec.needs_whole_database
+    return not (is_sharded and entry.spec.needs_whole_database)
 
 
 def changes_functions(entry: CommandEntry) -> bool:
+    """Whether a command changes the function libraries, as FUNCTION LOAD does."""
     return entry.changes_data and entry.spec.group == "scripting"
 
 

@@ -50,10 +50,12 @@ def _number(value: bytes) -> int:
 
 
 def _distinct(replies: list[bytes]) -> bytes:
+    """Concatenate arrays without duplicates, as for PUBSUB CHANNELS."""
     return array(list(dict.fromkeys(each for reply in replies for each in elements(reply))))
 
 
 def _by_name(replies: list[bytes]) -> dict[bytes, list[bytes]]:
+    """Group the values of several nodes' maps by their key."""
     found: dict[bytes, list[bytes]] = defaultdict(list)
     for reply in replies:
         for name, value in dict(pairs(reply)).items():
@@ -79,13 +81,15 @@ def _reports(replies: list[bytes]) -> bytes:
 
 
 def _lines(replies: list[bytes]) -> bytes:
+    """Concatenate the nodes' texts, for CLIENT LIST."""
     return merges.verbatim_like(replies[0], b"".join(map(merges.verbatim_text, replies)))
 
 
 def _killed(replies: list[bytes]) -> bytes:
     """Merge CLIENT KILL. It is enough if one node knows the user or the address."""
     known = [reply for reply in replies if not reply.startswith(b"-ERR No such ")] or replies
-    return merges.unless_failed(merges.total if known[0][:1] == b":" else merges.first, is_write=False)(known)
+    merge = merges.total if known[0].startswith(b":") else merges.first  # the old syntax replies with OK
+    return merges.unless_failed(merge, is_write=False)(known)
 
 
 def _pattern_count(replies: list[bytes]) -> bytes:
@@ -118,14 +122,16 @@ def _spikes(replies: list[bytes]) -> bytes:
 
 
 def _histograms(replies: list[bytes]) -> bytes:
+    """Merge LATENCY HISTOGRAM, command by command."""
     return map_like(replies[0], [(name, _histogram(some)) for name, some in _by_name(replies).items()])
 
 
 def _histogram(replies: list[bytes]) -> bytes:
     """Merge one command's LATENCY HISTOGRAM. The counts are cumulative, and empty buckets are left out."""
-    (calls_name, calls), (name, histograms) = _by_name(replies).items()
+    fields = _by_name(replies)
+    calls_name, histogram_name = fields
     buckets: Counter[bytes] = Counter()
-    for histogram in histograms:
+    for histogram in fields[histogram_name]:
         below = 0
         for bound, count in pairs(histogram):
             buckets[bound] += _number(count) - below
@@ -133,7 +139,7 @@ def _histogram(replies: list[bytes]) -> bytes:
     bounds = sorted(buckets, key=_number)
     counts = [b":%d\r\n" % count for count in accumulate(buckets[bound] for bound in bounds)]
     merged = map_like(replies[0], list(zip(bounds, counts, strict=True)))
-    return map_like(replies[0], [(calls_name, merges.total(calls)), (name, merged)])
+    return map_like(replies[0], [(calls_name, merges.total(fields[calls_name])), (histogram_name, merged)])
 
 
 def _memory_stats(replies: list[bytes]) -> bytes:

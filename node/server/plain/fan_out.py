@@ -40,7 +40,9 @@ def encode_node_local(argv: Sequence[bytes]) -> bytes:
 
 def unrestricted_upstreams(resp: int, *, is_shared: bool = False) -> UpstreamSet:
     """Return an empty set of upstreams with all permissions, in database 0 and this version of RESP."""
-    return UpstreamSet(SessionState(0, resp, False, ALL_PERMISSIONS), is_shared=is_shared)
+    return UpstreamSet(
+        SessionState(database=0, resp=resp, no_touch=False, user=ALL_PERMISSIONS), is_shared=is_shared
+    )
 
 
 def members(forwarding: Forwarding) -> list[Node]:
@@ -66,7 +68,7 @@ class NodeRequest(ClientPipeline):
         super().__init__(upstream.session)
         self.asked_ms = upstream.session.steady_ms
         self._on_end = on_end
-        request = Request(data, 0, False)
+        request = Request(data, slot=0, may_write=False)
         request.operation = Operation([])
         self.add(request)
         upstream.send(request)
@@ -79,6 +81,7 @@ class NodeRequest(ClientPipeline):
         self._on_end(b"-%b\r\n" % refusal.error if refusal.is_final else None)
 
     def end_if_abandoned(self) -> bool:
+        """Return False, because the request is the proxy's own, and has no client that could hang up."""
         return False
 
     def pause(self) -> None:
@@ -86,6 +89,8 @@ class NodeRequest(ClientPipeline):
 
 
 class FanOut:
+    """One request to the live nodes that `is_wanted` selects. `then` starts it, and awaits `replies`."""
+
     def __init__(
         self,
         forwarding: Forwarding,
@@ -121,7 +126,7 @@ class FanOut:
         if self.is_over:
             callback()
             return
-        placeholder = Request(b"", 0, False)
+        placeholder = Request(b"", slot=0, may_write=False)
         placeholder.operation = Operation([placeholder], is_silent=True)
         client.add(placeholder)
         client.in_flight += 1

@@ -1,4 +1,4 @@
-"""What all clients of a node's proxy share: routes, upstreams (connections to nodes), scripts and a timer."""
+"""What all clients of a node's proxy share: routes, upstream connections, scripts and a timer."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ class Forwarding:
         self.pool = UpstreamPool(context, default_user)
         self.scripts = ScriptRegistry()
         self.route_watchers: dict[Callable[[], None], None] = {}
+        """The callbacks to run after each change of the routes, as an ordered set."""
         self.retry_ms = NEVER
+        """When the server must call `retry_due`."""
         self._followed_ms = NEVER
         self.resumed_ms = -NEVER
         """When this process last went on after it had hung for longer than the node timeout."""

@@ -28,6 +28,7 @@ class _Totals(FanOut):
 
     @cached_property
     def _sections(self) -> dict[str, str]:
+        """The summed sections of INFO by heading, and one that counts the missing nodes, if any."""
         texts = {node: _text(reply) for node, reply in self.replies.items() if not merges.is_error(reply)}
         sections = cluster_info.totals((text, node.owns_slots) for node, text in texts.items())
         absent = [node for node in members(self._forwarding) if node not in texts]
@@ -66,7 +67,7 @@ class ClusterInfo:
             client.answer(encode(entry.handler(client.session, b"server"), client.session.resp))
             return
         if not cluster_info.needs_all_nodes(wanted):
-            client.start(Operation([Request(data, client.keyless_slot, False)]))
+            client.start(Operation([Request(data, client.keyless_slot, may_write=False)]))
             return
         totals = None if wanted else self._recent(client)
         if totals is None:
@@ -83,7 +84,8 @@ class ClusterInfo:
             self._latest = totals
         merge = totals.merge
         totals.then(
-            client, lambda: client.start(Operation([Request(data, client.keyless_slot, False)], merge))
+            client,
+            lambda: client.start(Operation([Request(data, client.keyless_slot, may_write=False)], merge)),
         )
 
     def _recent(self, client: PlainClient) -> _Totals | None:

@@ -21,10 +21,12 @@ def is_error(reply: bytes) -> bool:
 
 
 def elements(array: bytes) -> list[bytes]:
+    """Split an encoded array, map or push into its encoded elements."""
     return split_values(array, array.index(b"\n") + 1)
 
 
 def text(bulk: bytes) -> bytes:
+    """Return the payload of an encoded bulk string."""
     return bulk[bulk.index(b"\n") + 1 : -2]
 
 
@@ -84,16 +86,19 @@ most = _integers(max)
 
 
 def least_of_each(replies: list[bytes]) -> bytes:
+    """Merge arrays of integers into the minimum at each position, as for WAITAOF."""
     return array([least(list(column)) for column in zip(*map(elements, replies), strict=True)])
 
 
 def union(replies: list[bytes]) -> bytes:
+    """Concatenate arrays, as for KEYS. Duplicates stay."""
     if len(replies) == 1:
         return replies[0]
     return array([element for reply in replies for element in elements(reply)])
 
 
 def any_value(rng: Random, replies: list[bytes]) -> bytes:
+    """Pick a reply at random, for RANDOMKEY. It is null only if all are."""
     return rng.choice([reply for reply in replies if reply not in _NULLS] or replies)
 
 

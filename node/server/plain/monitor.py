@@ -1,7 +1,6 @@
 """MONITOR for a proxy client. Each node shows the commands of its own clients, and those of scripts.
 
-Like a subscriber, the client is disconnected when it could miss some: if an upstream breaks or a node
-appears.
+Like a subscriber, the client is disconnected if it may miss some: an upstream breaks or a node appears.
 """
 
 from __future__ import annotations
@@ -39,11 +38,13 @@ class Monitor:
         fan_out.then(self._client, lambda: self._confirm(fan_out))
 
     def end(self) -> None:
+        """Stop monitoring on all nodes: at RESET, at disconnection, or after a failed start."""
         self._is_on = False
         self._monitors.remove(self._client.session)
         self._upstreams.close_all()
 
     def _confirm(self, fan_out: FanOut) -> None:
+        """Reply to MONITOR once the fan-out has ended. It fails unless every live node has accepted it."""
         error = fan_out.failure or next(filter(merges.is_error, fan_out.replies.values()), None)
         if fan_out.unsupported:
             address = address_of(fan_out.unsupported[0])
@@ -60,9 +61,8 @@ class Monitor:
         """Check periodically that every live node is monitored. If one is not, disconnect the client."""
         forwarding = self._client.forwarding
         upstreams = self._upstreams.by_node
-        if any(
-            may_be_alive(node) and not (node.is_myself or node in upstreams) for node in members(forwarding)
-        ):
+        others = [node for node in members(forwarding) if may_be_alive(node) and not node.is_myself]
+        if any(node not in upstreams for node in others):
             self._fail()
         elif self._is_on:
             forwarding.call_at(self._client.session.steady_ms + BEST_EFFORT_MS, self._check_members)
@@ -72,5 +72,6 @@ class Monitor:
             self._client.disconnect("it may have missed commands")
 
     def _pushed(self, upstream: Upstream, data: bytes) -> None:
+        """Pass on a line of another node's MONITOR, which arrives wrapped in a push."""
         if self._is_on and not self._client.session.closing:
             self._client.session.send_bytes(merges.elements(data)[0])

@@ -54,11 +54,8 @@ class NodeCommands:
         Loading a script is best-effort, because the proxy loads it on demand anyway.
         """
         self._forwarding.scripts.note(entry.spec.name, argv)
-        upstreams = (
-            client.upstreams.dedicated
-            if command_traits.needs_dedicated_upstream(entry)
-            else client.upstreams.default
-        )
+        needs_dedicated = command_traits.needs_dedicated_upstream(entry)
+        upstreams = client.upstreams.dedicated if needs_dedicated else client.upstreams.default
         is_best_effort = entry.spec.group == "scripting" and upstreams is client.upstreams.default
         fan_out = FanOut(
             self._forwarding, upstreams, encode_command(argv), _owns_slots, is_best_effort=is_best_effort
@@ -116,8 +113,8 @@ class NodeCommands:
         Only the primary knows whether it has already served the client.
         """
         forwarding = self._forwarding
-        (number, how) = parse_unblocking(*argv[2:])
-        is_here = number in forwarding.context.sessions
+        client_id, how = parse_unblocking(*argv[2:])
+        is_here = client_id in forwarding.context.sessions
         fan_out = FanOut(
             forwarding, self.upstreams[2], encode_node_local(argv), lambda node: node.is_myself or not is_here
         )
@@ -158,7 +155,7 @@ def _answer(
     if failure or fan_out.replies:
         client.answer(failure or merge(list(fan_out.replies.values())))
     else:  # it waits for a primary, like any other command
-        client.start(Operation([Request(encode_command(argv), client.keyless_slot, False)]))
+        client.start(Operation([Request(encode_command(argv), client.keyless_slot, may_write=False)]))
 
 
 def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes) -> None:
@@ -168,7 +165,10 @@ def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes
     if not nodes:
         client.answer(b":0\r\n")
         return
-    requests = [Request(encode_command([b"PLAIN-UNBLOCK", *remote_ids[n.id], how]), 0, True) for n in nodes]
+    requests = [
+        Request(encode_command([b"PLAIN-UNBLOCK", *remote_ids[n.id], how]), slot=0, may_write=True)
+        for n in nodes
+    ]
     operation = Operation(requests, merges.unless_failed(merges.most, is_write=False), fallback=b":0\r\n")
     client.start_on(
         operation, [client.forwarding.pool.upstream_to(node, client.upstreams.dedicated) for node in nodes]
@@ -185,7 +185,9 @@ def count_shard_subscribers(client: PlainClient, entry: CommandEntry, argv: Argu
         found = {merges.text(pair[0]): pair for reply in replies for pair in merges.pairs(reply)}
         return merges.array([value for channel in argv[2:] for value in found[bytes(channel)]])
 
-    if requests := [Request(encode_command(argv[:2] + some), slot, False) for slot, some in by_slot.items()]:
+    if requests := [
+        Request(encode_command(argv[:2] + some), slot, may_write=False) for slot, some in by_slot.items()
+    ]:
         client.start(Operation(requests, merges.unless_failed(merge, is_write=False)))
     else:
         client.answer(merges.array([]))

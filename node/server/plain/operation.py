@@ -44,6 +44,7 @@ class Operation:
     is_pushed: bool = False
     """Whether CLIENT REPLY does not suppress its reply."""
     is_silent: bool = False
+    """Whether the client gets no reply, as after CLIENT REPLY OFF."""
     follow_up: Callable[[list[bytes]], list[Request]] | None = None
     """Makes the next round of requests from the replies. `merge` gets those of the last round.
 
@@ -63,11 +64,12 @@ def timeout_for(session: Session, entry: CommandEntry, argv: Arguments, sent_ms:
 
 
 def with_timeout(entry: CommandEntry, argv: Arguments, timeout_ms: int) -> bytes:
-    """Encode a blocking command with another timeout."""
+    """Encode a blocking command with another timeout, so that a retry waits only for the remainder."""
     argv = list(argv)
     if entry.spec.group == "stream":
         streams = entry.spec.routed_positions(argv)[0] - 1
         argv[streams:streams] = [b"BLOCK", b"%d" % timeout_ms]  # the last one counts
     else:
-        argv[entry.skip if entry.spec.arguments[0].name == "timeout" else -1] = b"%.3f" % (timeout_ms / 1000)
+        position = entry.skip if entry.spec.arguments[0].name == "timeout" else -1
+        argv[position] = b"%.3f" % (timeout_ms / 1000)
     return encode_command(argv)

@@ -1,13 +1,10 @@
 # cython: annotation_typing=False
 """Matches replies to requests. Each request is in two queues, its client's and its upstream's.
 
-An *upstream* is the proxy's connection to a primary. It answers in the order of its requests, and a client
-needs the replies in the order of its own. Replies are never decoded. `upstream.py` and `client.py` add the
-rare cases.
+An upstream connection answers in the order of its requests, and a client needs the replies in the order of
+its own. Replies are never decoded. `upstream.py` and `client.py` add the rare cases.
 
 A *NACK* is a line that begins with `?`: the primary has not run a command, and skips those behind it.
-An *operation* merges the replies to a command's requests. An *incarnation* is a primary's time without a
-restart, demotion or full sync, any of which may lose writes.
 
 A compiled node builds this file with the C types in `native/`. It names a method by its class, because
 otherwise each call would look for an override.
@@ -126,7 +123,7 @@ class Request:
         self.client: ClientPipeline | None = None
         """None if nobody needs the reply."""
         self.operation: object = None
-        """None if the reply is all that the client gets."""
+        """The `Operation` that makes the client's reply from those of its requests, if one is needed."""
         self.finish: Callable[[Request], bytes | None] | None = None
         """Makes the client's reply, if there is no operation. It returns None while parts are missing."""
         self.key_position = 0
@@ -154,7 +151,7 @@ class ClientPipeline:
         self.is_paused = False
         """Whether further commands wait until there is no request."""
         self.written: set[object] = set()
-        """The incarnations in which it has written, which its next WAIT asks."""
+        """The `Incarnation` of each primary that it has written to, for its next WAIT."""
 
         self.exclusive_slot = -1
         """The slot of its requests if they have no keys, or -1. Other commands must not overlap them.
@@ -170,6 +167,7 @@ class ClientPipeline:
         """The dedicated upstreams, by primary. None if the fast path must not use them."""
 
     def is_full(self) -> bool:
+        """Whether the client's next command must wait, which bounds the memory of requests and replies."""
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
 
     def add(self, request: Request) -> None:
@@ -204,9 +202,11 @@ class ClientPipeline:
     # `PlainClient` has these two. A compiled class cannot declare them abstract.
 
     def part_answered(self, request: Request) -> None:
+        """Take the reply to a request that has an operation, once all earlier requests are answered."""
         raise NotImplementedError
 
     def drained(self) -> None:
+        """Retry or resume a paused client, once none of its requests is in flight."""
         raise NotImplementedError
 
 
@@ -220,7 +220,7 @@ class UpstreamPipeline:
         self._append = self.requests.append
         self._take_first = self.requests.popleft
         self.incarnation: object = None
-        """Set once the other node has accepted the upstream. Until then, no request leaves."""
+        """The primary's process and dataset. None during the handshake, when no request leaves."""
         self.was_used = True
         self._framer = Framer()
         self._pieces: list[bytes] = []

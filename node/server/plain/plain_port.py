@@ -79,7 +79,8 @@ class PlainPort:
 
     def admit(self, session: Session) -> None:
         """Make a new session a proxy client, whose commands go to `execute`."""
-        client = session.forwarding = PlainClient(self.forwarding, session)
+        client = PlainClient(self.forwarding, session)
+        session.forwarding = client
         client.on_end = partial(self._end_subscriptions, client)
         session.divert = self.execute
         session.skips_confirmation = True
@@ -88,19 +89,17 @@ class PlainPort:
         """Start a command, or pause the client if its earlier requests must be answered first.
 
         They must be if the command could overtake them, if too many are under way, or if the client needs
-        other upstreams because its database, protocol or user (its *session state*) has changed. An unknown
+        other upstreams because its database, protocol or user has changed. An unknown
         script is first fetched from the other nodes.
         """
         client = cast(PlainClient, session.forwarding)
         entry = self._dispatcher.table.look_up(argv)
         lacks_script = entry is not None and self.forwarding.scripts.lacks(entry.spec.name, argv)
-        is_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
+        runs_alone = entry is None or lacks_script or not self._may_overlap(session, entry, argv)
         session_state = client.changed_session_state()
-        exclusive_slot = -1 if entry is None or is_alone else _exclusive_slot(client, entry, argv)
-        may_join = (
-            not (is_alone or session_state or client.is_full()) and exclusive_slot == client.exclusive_slot
-        )
-        if client.requests and not may_join:
+        exclusive_slot = -1 if entry is None or runs_alone else _exclusive_slot(client, entry, argv)
+        must_wait = runs_alone or session_state is not None or client.is_full()
+        if client.requests and (must_wait or exclusive_slot != client.exclusive_slot):
             client.pause(argv)
             return
         if session_state is not None:
@@ -113,7 +112,7 @@ class PlainPort:
             )
         else:
             self._start(client, entry, argv)
-        if is_alone:
+        if runs_alone:
             client.pause()
         elif client.requests:
             client.exclusive_slot = exclusive_slot
@@ -126,11 +125,13 @@ class PlainPort:
             self._start(client, entry, argv)
 
     def _start(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
+        """Start a command that need not wait. It uses up a preceding CLIENT CACHING, even if it fails."""
         self._start_or_refuse(client, entry, argv)
         if client.caching is not None:
             tracking.command_started(client, entry)
 
     def _start_or_refuse(self, client: PlainClient, entry: CommandEntry | None, argv: Arguments) -> None:
+        """Start a command, or reply with an error if it is unknown, malformed or not allowed."""
         if entry is None:
             self._dispatcher.execute_here(client.session, argv)  # reports the error
             return
@@ -152,13 +153,13 @@ class PlainPort:
         """
         if session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI:
             return True
-        if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_tracked_pop(entry):
+        if entry.spec.name in ("WATCH", "EXEC", *SUBSCRIPTIONS) or self._is_at_least_once_pop(entry):
             return False
         if command_traits.is_blocking(entry, argv) or command_traits.needs_dedicated_upstream(entry):
             return False
         return entry.names_keys or entry.spec.name == "PUBLISH"
 
-    def _is_tracked_pop(self, entry: CommandEntry) -> bool:
+    def _is_at_least_once_pop(self, entry: CommandEntry) -> bool:
         """Whether the primary keeps this pop's element until the client is known to have received it."""
         return self._context.config.at_least_once_pops and entry.spec.name in POPS
 
@@ -172,6 +173,7 @@ class PlainPort:
             transactions.unwatch(client)
 
     def _check_and_start(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Check the client's login and permissions, and then queue the command or call its handler."""
         session = client.session
         name = entry.spec.name
         if not self._checks.admits_on_proxy(session, entry, argv):
@@ -188,6 +190,7 @@ class PlainPort:
             self._handlers[entry](client, entry, argv)
 
     def _show_to_monitors(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Show a forwarded command to MONITOR clients. A transaction's commands appear at its EXEC."""
         transaction = session.transaction
         if entry.spec.name == "EXEC" and transaction is not None and not transaction.broken:
             for queued in transaction.queued:
@@ -254,12 +257,13 @@ class PlainPort:
         handler = self._handlers[entry]
         if handler is _refuse_always:
             handler(client, entry, argv)
-        if not command_traits.may_be_queued(entry, is_unsharded=not client.is_sharded):
+        if not command_traits.may_be_queued(entry, is_sharded=client.is_sharded):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
 
     def _change_subscriptions(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Run SUBSCRIBE or UNSUBSCRIBE, or their forms for patterns and shard channels."""
         if client not in self._subscribers:
             self._subscribers[client] = Subscriber(client, self.pubsub)
         subscriber = self._subscribers[client]
@@ -271,6 +275,7 @@ class PlainPort:
         self._monitoring.setdefault(client, Monitor(client, self._monitors)).start(argv)
 
     def _end_subscriptions(self, client: PlainClient) -> None:
+        """End a client's subscriptions and MONITOR, at RESET or when it disconnects."""
         if (monitor := self._monitoring.pop(client, None)) is not None:
             monitor.end()
         if (subscriber := self._subscribers.pop(client, None)) is not None:
@@ -285,7 +290,7 @@ class PlainPort:
         So does a pop under `at-least-once-pops`: if that upstream breaks, the primary pushes the element
         back.
         """
-        parts = Parts({client.database_slot: argv}) if not client.is_sharded else parts_of(entry, argv)
+        parts = parts_of(entry, argv) if client.is_sharded else Parts({client.database_slot: argv})
         requests = [
             Request(
                 encode_command(part),
@@ -300,7 +305,7 @@ class PlainPort:
         operation.timeout = timeout_for(client.session, entry, argv, client.session.steady_ms)
         if entry.spec.name == "XREAD":
             blocking_commands.pin_stream_ids(operation, client.session, entry, argv)
-        if self._is_tracked_pop(entry):
+        if self._is_at_least_once_pop(entry):
             operation.upstreams = client.upstreams.dedicated
             operation.merge = partial(_end_pop, client, requests[0])
             client.receipts.pop_begins()
@@ -329,21 +334,23 @@ class PlainPort:
             client.start(operation_for_all_slots(routes, argv, merge, is_write=entry.is_write))
 
     def _ask_database(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        handler = self._forward if not client.is_sharded else self.node_commands.ask_database
+        """Run a command such as SCRIPT LOAD on each primary that has keys of the client's database."""
+        handler = self.node_commands.ask_database if client.is_sharded else self._forward
         handler(client, entry, argv)
 
     def _tell_all_shards(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        """Send a command to every primary. With shared state, a change of functions needs only one."""
+        """Send a command to every primary, or to one if it changes functions that the nodes share."""
         slots = self.forwarding.routes.slot_of_each_shard
         if command_traits.changes_functions(entry) and self._context.gates.shares_state:
             slots = [client.keyless_slot]
         _send_to_each(client, slots, entry, argv, merge_of(entry, argv, self._context.rng))
 
     def _flush_scripts(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+        """Run SCRIPT FLUSH on all proxies first, or they would load the scripts on the primaries again."""
         self.node_commands.forget_scripts(client, argv, partial(self._tell_all_shards, client, entry, argv))
 
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-        """Run CONFIG SET here if shared state spreads it, or else on all primaries.
+        """Run CONFIG SET here if the nodes share their configuration, or else on all primaries.
 
         A directive that has no effect is not worth a shared entry, or an error.
         """
@@ -366,7 +373,8 @@ def _exclusive_slot(client: PlainClient, entry: CommandEntry, argv: Arguments) -
     """
     if not client.is_sharded or client.session.transaction is not None:
         return -1
-    has_keys = entry.names_keys and not (entry.script_at and argv[2:3] == [b"0"])
+    is_keyless_script = entry.script_at and argv[2:3] == [b"0"]
+    has_keys = entry.names_keys and not is_keyless_script
     return -1 if has_keys else client.keyless_slot
 
 
@@ -382,12 +390,12 @@ def _send_to_each(
 ) -> None:
     data = encode_command(argv)
     upstreams = client.upstreams.dedicated if command_traits.needs_dedicated_upstream(entry) else None
-    client.start(
-        Operation([Request(data, slot, command_traits.may_write(entry)) for slot in slots], merge, upstreams)
-    )
+    requests = [Request(data, slot, command_traits.may_write(entry)) for slot in slots]
+    client.start(Operation(requests, merge, upstreams))
 
 
 def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """Run FLUSHALL once for each slot. It may take long, so it uses dedicated upstreams."""
     merge = merges.unless_failed(merges.first, is_write=True)
     operation = operation_for_all_slots(client.forwarding.routes, argv, merge, is_write=True)
     operation.upstreams = client.upstreams.dedicated
@@ -397,8 +405,9 @@ def _flush_all(client: PlainClient, entry: CommandEntry, argv: Arguments) -> Non
 def _scan(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """Send SCAN to the database's primary, or in database 0 to the owner of the slot in its cursor."""
     slot = parse_cursor(argv[1]) % SLOT_COUNT if client.is_sharded else client.database_slot
-    client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, False)]))
+    client.start(Operation([Request(encode_command([b"PLAIN-SCAN", *argv[1:]]), slot, may_write=False)]))
 
 
 def _refuse_always(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
+    """Refuse a command that the plain port never runs, such as PSYNC."""
     raise CommandError(cast(str, command_traits.refusal_of(entry)))

@@ -90,12 +90,11 @@ class RemoteSubscriptions:
             upstream.close("it has no subscriptions")
 
     def end(self) -> None:
+        """Drop all subscriptions by closing their upstreams, at RESET or when the client disconnects."""
         self._main_slots.clear()
         self._forwarding.cancel(self.follow_routes)
-        for upstream in [
-            upstream for upstreams in self._upstream_sets.values() for upstream in upstreams.by_node.values()
-        ]:
-            upstream.close("its client has gone")
+        for upstreams in self._upstream_sets.values():
+            upstreams.close_all()
 
     def _reconcile(self, subscription: Subscription) -> None:
         """Subscribe and unsubscribe, so that exactly the upstreams to its origins have the subscription."""
@@ -120,13 +119,14 @@ class RemoteSubscriptions:
 
     def _upstream_to(self, node: Node, database: int) -> Upstream:
         if database not in self._upstream_sets:
-            upstreams = UpstreamSet(SessionState(database, 3, False, ALL_PERMISSIONS))
+            upstreams = UpstreamSet(SessionState(database, resp=3, no_touch=False, user=ALL_PERMISSIONS))
             upstreams.on_push = self._on_push
             upstreams.on_close = self._upstream_closed
             self._upstream_sets[database] = upstreams
         return self._forwarding.pool.upstream_to(node, self._upstream_sets[database])
 
     def _subscribe(self, upstream: Upstream, subscription: Subscription) -> None:
+        """Subscribe on one upstream without waiting. After a refusal, `follow_routes` tries again."""
         subscriptions = self._subscribed.setdefault(upstream, {})
         subscriptions[subscription] = None
 
@@ -138,6 +138,7 @@ class RemoteSubscriptions:
         NodeRequest(upstream, self._encode(b"subscribe", subscription), retry_if_refused)
 
     def _unsubscribe(self, upstream: Upstream, subscription: Subscription) -> None:
+        """Unsubscribe on one upstream without waiting."""
         del self._subscribed[upstream][subscription]
         command = self._encode(b"unsubscribe", subscription)
         NodeRequest(upstream, command, lambda reply: self._ending.discard((upstream, subscription)))
@@ -153,5 +154,6 @@ class RemoteSubscriptions:
             self._follow_later()
 
     def _follow_later(self) -> None:
+        """Schedule another attempt at the subscriptions that a refusal or a closed upstream has lost."""
         if self._main_slots:
             self._forwarding.call_at(self._client.session.steady_ms + BEST_EFFORT_MS, self.follow_routes)

@@ -29,7 +29,7 @@ class ScriptRegistry:
         """The digests of `from_eval`, by body. The compiled fast path reads both."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
-        """Learn from a command. Returns the digests of the scripts that it needs."""
+        """Remember the script in a command that is about to be forwarded. Returns the digests it calls."""
         if name in ("EVALSHA", "EVALSHA_RO"):
             return [bytes(argv[1]).lower()]
         if name == "SCRIPT|LOAD":
@@ -39,6 +39,7 @@ class ScriptRegistry:
         return []
 
     def keep(self, body: bytes) -> None:
+        """Remember a script until SCRIPT FLUSH. It comes from SCRIPT LOAD or from another node."""
         self._loaded[_digest_of(body)] = body
 
     def find(self, digest: bytes) -> bytes | None:
@@ -50,12 +51,14 @@ class ScriptRegistry:
         return has_digest and self.find(argv[1].lower()) is None
 
     def _note_eval(self, body: bytes) -> None:
+        """Remember the script of an EVAL, and evict the least recently used one above the limit."""
         digest = self.digests.get(body) or _digest_of(body)
         self.from_eval[digest] = body
         self.digests[body] = digest
         self.from_eval.move_to_end(digest)
         if len(self.from_eval) > KEPT_FROM_EVAL:
-            del self.digests[self.from_eval.popitem(last=False)[1]]
+            _, evicted = self.from_eval.popitem(last=False)
+            del self.digests[evicted]
 
     def provide(self, upstream: Upstream, digests: Iterable[bytes]) -> None:
         """Send SCRIPT LOAD for each known script that the upstream has not loaded yet."""

@@ -60,6 +60,7 @@ def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
 
 
 def _in_order_of_keys(positions: list[int], replies: list[bytes]) -> bytes:
+    """Merge the replies of a split MGET. `positions` has the index of each value's key in the command."""
     values = [value for reply in replies for value in merges.elements(reply)]
     return merges.array([value for _, value in sorted(zip(positions, values, strict=True))])
 

@@ -45,10 +45,12 @@ class _Sources(NamedTuple):
     slot: int | None
     """None if it has to be subscribed on every shard."""
     is_nearest: bool
-    """Whether it belongs on the proxy's nearest shard, whatever slots that has."""
+    """Whether it belongs on the proxy's own shard, or on its stand-in if that is down or empty."""
 
 
 class Subscriber:
+    """The subscriptions of one client, from its first (un)subscribe command until RESET or disconnection."""
+
     def __init__(self, client: PlainClient, pubsub: PubSub) -> None:
         self._client = client
         self._pubsub = pubsub
@@ -68,7 +70,9 @@ class Subscriber:
         """
         needs_other_shards = False
         for name in names:
-            if (kind, name) not in self._sources and (kind is Kind.SHARD or self._is_catch_all(kind, name)):
+            if (kind, name) in self._sources:
+                continue
+            if kind is Kind.SHARD or self._is_catch_all(kind, name):
                 slot, _ = self._place(kind, name)
                 assert slot is not None
                 self._remote.add((kind, name), slot)
@@ -123,6 +127,7 @@ class Subscriber:
             self._unsubscribe(kind, names)
 
     def _unsubscribe(self, kind: Kind, names: Arguments) -> None:
+        """Unsubscribe on the names' own primaries, and then confirm that to the client."""
         by_upstream: dict[Upstream, list[Arguments]] = defaultdict(list)
         for name in names:
             if (sources := self._sources.get((kind, name))) is not None:
@@ -151,16 +156,15 @@ class Subscriber:
         """
         config = self._client.forwarding.context.config
         lines = [renamed(config, *command) for command in [*commands, [b"PING"]]]
-        return Request(encode_commands(lines), slot, False)
+        return Request(encode_commands(lines), slot, may_write=False)
 
     def end(self) -> None:
+        """Drop all subscriptions by closing their upstreams, at RESET or when the client disconnects."""
         self._sources.clear()
         self._remote.end()
         del self._client.forwarding.route_watchers[self._check_routes]
-        for upstream in [
-            upstream for upstreams in self._upstreams.values() for upstream in upstreams.by_node.values()
-        ]:
-            upstream.close("its client has gone")
+        for upstreams in self._upstreams.values():
+            upstreams.close_all()
 
     # --- placement ---------------------------------------------------------------------------------
 
@@ -168,13 +172,14 @@ class Subscriber:
         """Return where to subscribe to a name: the `slot` and `is_nearest` of its `_Sources`.
 
         A shard channel is routed like a key. An ordinary channel or a catch-all pattern goes where the
-        client's PUBLISH runs. Key events come from the shard of the whole database that they name, or else
-        from all.
+        client's PUBLISH runs. Key events come from the shard of the unsharded database that they name, or
+        else from all.
         """
         client = self._client
         if kind is Kind.SHARD:
             return key_slot(name) if client.is_sharded else client.database_slot, False
-        if not classes_heard(kind, name) or self._is_catch_all(kind, name):
+        may_get_key_events = bool(classes_heard(kind, name))
+        if not may_get_key_events or self._is_catch_all(kind, name):
             return client.keyless_slot, not client.session.db.index
         database = _OF_ONE_DATABASE.match(name)
         return (home_slot(int(database[1])) if database else None), False
@@ -199,16 +204,17 @@ class Subscriber:
         return slots
 
     def _upstreams_of_database(self) -> UpstreamSet:
+        """Return the upstreams for subscriptions in the client's database. RESP3 marks their pushes."""
         database = self._client.session.db.index
         if database not in self._upstreams:
-            upstreams = self._upstreams[database] = UpstreamSet(
-                SessionState(database, 3, False, ALL_PERMISSIONS)
-            )
+            upstreams = UpstreamSet(SessionState(database, resp=3, no_touch=False, user=ALL_PERMISSIONS))
+            self._upstreams[database] = upstreams
             upstreams.on_push = self._pushed
             upstreams.on_close = lambda upstream: self._check_routes()
         return self._upstreams[database]
 
     def _check_routes(self) -> None:
+        """Check all subscriptions, after the routes have changed or an upstream has closed."""
         self._check_sources(self._sources.values())
         self._remote.follow_routes()
 
@@ -217,8 +223,8 @@ class Subscriber:
         owners = self._routes.owners
         for upstreams, slot, is_nearest in sources:
             slots = self._slots(self._routes.nearest_slot if is_nearest else slot)
-            is_right = {upstream.node for upstream in upstreams} >= {owners[at] for at in slots}
-            if not is_right or any(upstream.is_closed for upstream in upstreams):
+            reaches_all_owners = {upstream.node for upstream in upstreams} >= {owners[at] for at in slots}
+            if not reaches_all_owners or any(upstream.is_closed for upstream in upstreams):
                 self._client.disconnect("it may have missed messages")
                 return
 

@@ -1,8 +1,7 @@
 """CLIENT TRACKING for a client of the proxy in an unsharded database.
 
 How it arises: a primary tracks what one connection reads, and sends the invalidations there.
-Why it matters: after a read on another upstream, or a lost invalidation, the client's cache stays stale for
-ever.
+Why it matters: after a read on another upstream, or a lost invalidation, the client's cache stays stale.
 The rule: all its commands take one upstream of its own. If that breaks, refuses a command or no longer leads
 to the whole database, the client is disconnected. Clients empty their caches then.
 """
@@ -27,8 +26,9 @@ COMMANDS = ("CLIENT|TRACKING", "CLIENT|CACHING", "CLIENT|TRACKINGINFO", "CLIENT|
 def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     """Send one of `COMMANDS` over a dedicated upstream, and mirror its effect on the proxy."""
     name = entry.spec.name
-    request = Request(encode_command(argv), client.keyless_slot, False)
-    if turns_on := name == "CLIENT|TRACKING" and argv[2].upper() == b"ON":
+    request = Request(encode_command(argv), client.keyless_slot, may_write=False)
+    turns_on = name == "CLIENT|TRACKING" and argv[2].upper() == b"ON"
+    if turns_on:
         _check_possible(client, argv[3:])
 
     def remember(replies: list[bytes]) -> bytes:
@@ -62,7 +62,8 @@ def command_started(client: PlainClient, entry: CommandEntry | None) -> None:
 
     The PING uses up the flag on the primary, which would otherwise apply it to a later read.
     """
-    is_over = client.session.transaction is None and not (entry and entry.spec.name.startswith("CLIENT|"))
+    is_client_command = entry is not None and entry.spec.name.startswith("CLIENT|")
+    is_over = client.session.transaction is None and not is_client_command
     if is_over and client.upstreams.tracking is not None:
         client.caching = None
         client.upstreams.tracking.send_internal(b"PING")

@@ -1,4 +1,4 @@
-"""WATCH and EXEC.
+"""Forwards WATCH and EXEC for a client of the proxy.
 
 The proxy queues a transaction and sends it whole, so it can share an upstream and be retried.
 """
@@ -38,11 +38,13 @@ def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         client.answer(b"-ERR WATCH inside MULTI is not allowed\r\n")
         return
     slot = entry.slot(argv) if client.is_sharded else client.database_slot
-    if slot == SEVERAL_SLOTS or (client.is_sharded and client.watch and client.watch.slot != slot):
+    watches_other_slot = client.is_sharded and client.watch is not None and client.watch.slot != slot
+    if slot == SEVERAL_SLOTS or watches_other_slot:
         raise CommandError(CROSS_SLOT)
-    request = Request(encode_command(argv), slot, False)
+    request = Request(encode_command(argv), slot, may_write=False)
 
     def remember(replies: list[bytes]) -> bytes:
+        """Record the watch. If earlier keys were watched on another upstream, EXEC must fail."""
         if replies == [_OK]:
             if client.watch is not None and client.watch.upstream is not request.upstream:
                 unwatch(client)
@@ -54,6 +56,7 @@ def watch(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
 
 
 def unwatch(client: PlainClient) -> None:
+    """End the client's watch on its primary, without waiting for the reply."""
     if client.watch is not None:
         client.watch.upstream.send_internal(b"UNWATCH")
         client.watch = None
@@ -142,6 +145,7 @@ def _operation_for(
 def _request(
     config: Config, slot: int, queued: list[tuple[CommandEntry, Arguments]], exec_: Arguments
 ) -> Request:
+    """Make one request of MULTI, the queued commands and EXEC."""
     data = encode_commands([renamed(config, b"MULTI"), *[argv for _, argv in queued], exec_])
     may_write = any(command_traits.may_write(entry) for entry, _ in queued)
     return Request(data, slot, may_write, len(queued) + 2)

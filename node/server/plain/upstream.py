@@ -151,10 +151,17 @@ class Upstream(UpstreamPipeline):
         self._is_introduced = False
         self._delayed_ms = NEVER
 
+    @property
+    def is_opening(self) -> bool:
+        """Whether the handshake is incomplete, so that no request has left yet."""
+        return self.incarnation is None
+
     def send_internal(self, *command: bytes) -> None:
         """Send a command whose reply nobody needs."""
         if not self.is_closed:
-            self.send(Request(encode_command(renamed(self._context.config, *command)), 0, False))
+            self.send(
+                Request(encode_command(renamed(self._context.config, *command)), slot=0, may_write=False)
+            )
 
     def note_delay(self) -> None:
         """Record that the handshake is slow, so that `is_new` becomes false once the clock moves."""
@@ -167,11 +174,11 @@ class Upstream(UpstreamPipeline):
         A client that sends EOF meanwhile is not taken to have given up. Elapsed time alone would not do,
         because this process itself may have stalled.
         """
-        return self.incarnation is None and self._context.keyspace.steady_ms <= self._delayed_ms
+        return self.is_opening and self._context.keyspace.steady_ms <= self._delayed_ms
 
     def withdraw(self, request: Request) -> None:
         """Cancel a request that has not left yet. PING takes its place, to use up an ASKING before it."""
-        if self.incarnation is None:
+        if self.is_opening:
             request.data = encode_command(renamed(self._context.config, b"PING"))
             request.count = 1
 
@@ -186,9 +193,10 @@ class Upstream(UpstreamPipeline):
         self.write(self._login.proof.send(encode_commands([*login, introduction, handshake])))
 
     def received_other(self, data: bytes, is_nack: bool) -> None:
+        """Handle input that answers no request: a reply of the handshake, a NACK or a push."""
         if self.is_closed:
             return
-        if self.incarnation is None:
+        if self.is_opening:
             self._read_handshake(data)
         elif is_nack:
             self._fence(data)
@@ -249,6 +257,7 @@ class Upstream(UpstreamPipeline):
         return Refusal(f"ERR {address_of(self.node)} {problem}".encode(), is_final=True)
 
     def _unreachable(self, reason: str) -> Refusal:
+        """Make the refusal for a failed connection. A client sees it only if all retries fail."""
         return Refusal(f"CLUSTERDOWN {address_of(self.node)} is unreachable: {reason}".encode())
 
     def _fence(self, replies: bytes) -> None:
@@ -290,13 +299,14 @@ class Upstream(UpstreamPipeline):
         """
         if self.is_closed:
             return
-        if self.incarnation is not None:
+        if not self.is_opening:
             for request in list(self.requests):
                 if request.may_write and request.client is not None:
                     cast(Sender, request.client).outcome_unknown(f"{address_of(self.node)}: {reason}")
         self._end(self._unreachable(reason), in_order=in_order)
 
     def _end(self, refusal: Refusal, *, in_order: bool = False) -> None:
+        """Have the socket closed, and return the unanswered requests to their clients with `refusal`."""
         if self.is_closed:
             return
         self.is_closed = True

@@ -16,7 +16,7 @@ from shoal.node.server.state.effects import OpenUpstream
 
 IDLE_MS = 60_000
 """A shared upstream that nobody has used for this long is closed, at most as long again later."""
-_UNRESTRICTED = SessionState(0, 2, False, (b"default", b"~*", b"&*", b"+@all"))
+_UNRESTRICTED = SessionState(database=0, resp=2, no_touch=False, user=(b"default", b"~*", b"&*", b"+@all"))
 
 
 class UpstreamSet:
@@ -36,6 +36,8 @@ class UpstreamSet:
 
 
 class UpstreamPool:
+    """All upstreams of a proxy, and the incarnation of each primary, by which WAIT detects lost writes."""
+
     def __init__(self, context: ServerContext, default_user: User) -> None:
         self._context = context
         self._default_user = default_user
@@ -45,6 +47,7 @@ class UpstreamPool:
         self._next_sweep_ms = 0
 
     def shared(self, session_state: SessionState) -> UpstreamSet:
+        """Return the upstreams that all clients with this session state share."""
         if session_state not in self._shared:
             self._shared[session_state] = UpstreamSet(session_state, is_shared=True)
         return self._shared[session_state]
@@ -54,9 +57,8 @@ class UpstreamPool:
         if (upstream := upstreams.by_node.get(node)) is None:
             context = self._context
             session = UpstreamSession(context, self._default_user)
-            upstream = upstreams.by_node[node] = Upstream(
-                context, session, node, upstreams.session_state, self._incarnation_of
-            )
+            upstream = Upstream(context, session, node, upstreams.session_state, self._incarnation_of)
+            upstreams.by_node[node] = upstream
             upstream.on_push = upstreams.on_push
             upstream.on_close = partial(self._forget, upstreams)
             self.upstreams[upstream] = upstreams
@@ -66,8 +68,8 @@ class UpstreamPool:
     def unblock(self, upstream: Upstream) -> None:
         """Ask a primary to end the blocking command on `upstream` with an error. The request may get lost.
 
-        It needs an upstream with all permissions. It takes all such upstreams that are open, so that it gets
-        ahead of the next push on any of them.
+        This runs when the blocked client has hung up or its user has changed. It needs an upstream with all
+        permissions, and takes all such that are open, so that it gets ahead of the next push on any of them.
         """
         all_rules = _UNRESTRICTED.user[1:]
         unrestricted = [
@@ -80,7 +82,8 @@ class UpstreamPool:
             )
 
     def _forget(self, upstreams: UpstreamSet, upstream: Upstream) -> None:
-        del self.upstreams[upstream], upstreams.by_node[upstream.node]
+        del self.upstreams[upstream]
+        del upstreams.by_node[upstream.node]
         upstreams.on_close(upstream)
 
     def _incarnation_of(self, node: Node, dataset: bytes) -> Incarnation:
@@ -92,7 +95,8 @@ class UpstreamPool:
         if incarnation is None or incarnation.dataset != dataset:
             if incarnation is not None:
                 incarnation.is_over = True
-            incarnation = self._incarnations[node] = Incarnation(node, dataset)
+            incarnation = Incarnation(node, dataset)
+            self._incarnations[node] = incarnation
         return incarnation
 
     def follow_cluster(self) -> None:
@@ -107,19 +111,19 @@ class UpstreamPool:
         for node in [n for n in self._incarnations if not n.is_primary or nodes.get(n.id) is not n]:
             self._incarnations.pop(node).is_over = True
         for upstream in list(self.upstreams):
-            if upstream.node.is_failing or nodes.get(upstream.node.id) is not upstream.node:
-                upstream.close("it has failed" if upstream.node.is_failing else "it has left the cluster")
-            elif not upstream.node.is_myself and upstream.node.ip != upstream.address[0]:
+            node = upstream.node
+            incarnation = upstream.incarnation
+            if node.is_failing:
+                upstream.close("it has failed")
+            elif nodes.get(node.id) is not node:
+                upstream.close("it has left the cluster")
+            elif not node.is_myself and node.ip != upstream.address[0]:
                 upstream.close("it has moved")  # nothing may ever answer at the old address
-            elif (
-                isinstance(upstream.incarnation, Incarnation)
-                and upstream.incarnation.is_over
-                and upstream.node.is_primary
-            ):
-                upstream.incarnation = self._incarnation_of(upstream.node, upstream.incarnation.dataset)
+            elif node.is_primary and isinstance(incarnation, Incarnation) and incarnation.is_over:
+                upstream.incarnation = self._incarnation_of(node, incarnation.dataset)  # promoted again
 
     def sweep(self) -> None:
-        """Close the shared upstreams that have been idle since the last sweep."""
+        """Close the shared upstreams that have been idle for `IDLE_MS`. Called on each tick."""
         now_ms = self._context.keyspace.steady_ms
         if now_ms < self._next_sweep_ms:
             return
