@@ -90,7 +90,7 @@ def use_django(url: str, rounds: Iterable[int]) -> Iterator[None]:
             session["order"] = ORDER
             session.save()
             assert SessionStore(session.session_key)["order"] == ORDER
-            if not cache.add(f"requests:{number % 20}", 1, 60):
+            if not cache.add(f"requests:{number % 20}", 1, 86_400):  # must not expire before `incr`
                 cache.incr(f"requests:{number % 20}")
             names = [f"part:{(number + part) % 100}" for part in range(5)]
             cache.set_many(dict.fromkeys(names - cache.get_many(names).keys(), "<p>" * 500), 1)
