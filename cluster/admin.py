@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from shoal.cluster.durable import followers
+from shoal.cluster.durable import missing_directive
 from shoal.cluster.effects import RESTARTED_EMPTY, AnswerAdmin, Level
 from shoal.cluster.events import (
     AddSlots,
@@ -55,7 +55,7 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
     """Execute a request and return its reply. A refused request changes nothing.
 
     FORGET, BUMPEPOCH and FAILOVER TAKEOVER are how an operator repairs a cluster that has lost its majority.
-    So they also allow replacing lost *keepers*, the voters that save the metadata that fences stale nodes.
+    So they also allow replacing the lost acceptors of the fencing table.
     """
     try:
         if isinstance(request, ReplacePrimary):
@@ -64,7 +64,7 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
     if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # these override a lost quorum
-        context.keeper_change.is_forced = True
+        context.acceptor_change.is_forced = True
     if request == _TAKEOVER:
         context.takeover_ms = context.now_ms
     return _OK if text == _OK.text else AnswerAdmin(text)
@@ -125,7 +125,9 @@ def _forget(context: MachineContext, node_id: str) -> None:
         if node_id in context.view.voters.ids:  # it was lost before we joined
             context.view.forgotten_voters |= {node_id}
             context.persist(fsync=True)
-        elif not (gossip.is_forgotten(context, node_id) or node_id in context.view.record.keepers.ids):
+        elif not (
+            gossip.is_forgotten(context, node_id) or node_id in context.view.fencing_table.acceptors.ids
+        ):
             raise AdminError(f"Unknown node {node_id}")
         return
     if node.is_myself:
@@ -146,7 +148,7 @@ def _replicate(context: MachineContext, node_id: str) -> None:
     if me.is_primary and (me.slot_count or not context.dataset.is_empty()):
         raise AdminError("To set a master the node must be empty and without assigned slots.")
     if me.is_primary:
-        handoffs.refuse_if_recorded(context, ALL_SLOTS)
+        handoffs.refuse_if_migrating(context, ALL_SLOTS)
     if node is not me.primary:
         ownership.become_replica(context, node)
 
@@ -168,7 +170,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     if me.is_primary and not context.dataset.is_empty():
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if me.is_primary:
-        handoffs.refuse_if_recorded(context, ALL_SLOTS)
+        handoffs.refuse_if_migrating(context, ALL_SLOTS)
     if hard:
         me.shard_id = context.random_id()
     ownership.leave_shard(context)
@@ -180,7 +182,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     join.reset(context, hard=hard)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
-    me.migrate_to = view.awaiting_failover = view.refuses_psync = False
+    me.migrate_to = view.feigns_failure = view.refuses_psync = False
     if hard:
         view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
         view.rename(me, context.random_id())
@@ -200,7 +202,7 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     for slot in slots:
         if context.view.slot_owner[slot] is not None:
             raise AdminError(f"Slot {slot} is already busy")
-    handoffs.refuse_if_recorded(context, bits)
+    handoffs.refuse_if_migrating(context, bits)
     for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
     context.view.assign(bits, context.myself)
@@ -224,7 +226,7 @@ def _flush_slots(context: Context) -> None:
 
 def _release_slots(context: Context, bits: int) -> None:
     """Leave slots without an owner. Raises AdminError if one is in an atomic migration."""
-    handoffs.refuse_if_recorded(context, bits)
+    handoffs.refuse_if_migrating(context, bits)
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
         context.view.mark_migrating(slot, None)
@@ -262,17 +264,14 @@ def _set_config_epoch(context: Context, epoch: int) -> None:
 
 
 def _failover(context: LayoutContext, mode: FailoverMode) -> None:
-    """Start CLUSTER FAILOVER on this replica, or raise AdminError.
-
-    A *follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
-    """
+    """Start CLUSTER FAILOVER on this replica, or raise AdminError."""
     primary = context.myself.primary
     if context.myself.is_primary:
         raise AdminError("You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise AdminError("I'm a replica but my master is unknown to me")
-    if context.is_follower:
-        raise AdminError(f"I can't take over: {followers.LACKS_DIRECTIVE}")
+    if context.lacks_durable_directive:
+        raise AdminError(f"I can't take over: {missing_directive.LACKS_DIRECTIVE}")
     if not context.has_shard_data and mode is not FailoverMode.TAKEOVER:
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
     is_reachable = primary.connected and context.primary_link_up and not primary.fail

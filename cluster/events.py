@@ -1,8 +1,4 @@
-"""The events that the cluster state machine handles. Each is a value that is passed to `step`.
-
-A *handoff* is the saved state of an atomic slot migration.
-A *marker* in the replication stream numbers a durable shard's writes, and lists the nodes of its quorums.
-"""
+"""The events that the cluster state machine handles. Each is a value that is passed to `step`."""
 
 from __future__ import annotations
 
@@ -10,7 +6,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.health import Health, ReplicaLink
 from shoal.cluster.state.markers import Marker, Persistence
 from shoal.support.lazy_dataclasses import dataclass
@@ -110,7 +106,7 @@ class HealthChanged:
 
     health: Health = Health.OK
     why_not_serving: str = ""
-    is_unlinked: bool = False
+    has_no_linked_replica: bool = False
     """With CUT_OFF: no replica is linked. One may think so, because it has missed our restart."""
 
 
@@ -299,22 +295,22 @@ class OpenSlotsCopied:
 
 
 @dataclass(frozen=True, slots=True)
-class RecordHandoff:
-    """Add or replace the record of an atomic slot migration."""
+class SaveHandoff:
+    """Add or replace the handoff of an atomic slot migration."""
 
     handoff: Handoff
 
 
 @dataclass(frozen=True, slots=True)
 class DropHandoff:
-    """Remove the record of an atomic slot migration."""
+    """Remove the handoff of an atomic slot migration."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class HandoffsCopied:
-    """On a replica: these are all handoff records of its primary."""
+    """On a replica: these are all handoffs of its primary."""
 
     handoffs: tuple[Handoff, ...]
 
@@ -326,7 +322,7 @@ class ClaimSlots:
     slots: int
 
 
-HandoffEvent = RecordHandoff | DropHandoff | HandoffsCopied | ClaimSlots
+HandoffEvent = SaveHandoff | DropHandoff | HandoffsCopied | ClaimSlots
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The exchange of statuses, in which a node tells others what only it knows.
 
-Each subject has a MODULE message of its own, which other servers ignore: durable terms, voters, the cluster
-record, the layout, and a node's health. A status travels on its sender's own link, so that an older one
+Each subject has a MODULE message of its own, which other servers ignore: durable terms, voters, the fencing
+table, the layout, and a node's health. A status travels on its sender's own link, so that an older one
 cannot overtake a newer one. It goes out when it changes, and on each new link. It is lost if the receiver
 does not know the sender yet, or if the sender cannot save nodes.conf. So each subject says when to repeat it.
 """

@@ -15,11 +15,6 @@ To drive it:
   offset.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
   for the timestamps that other nodes and clients see.
-
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
-In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
-A *handoff* is the saved state of an atomic slot migration.
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
 """
 
 from __future__ import annotations
@@ -50,11 +45,11 @@ from shoal.cluster.events import (
     MessageReceived,
     OpenSlotsCopied,
     PublishToCluster,
-    RecordHandoff,
     ReplicaAhead,
     ReplicaLoading,
     ReplicasObserved,
     ReplicationProgress,
+    SaveHandoff,
     SetSlot,
     SetSlotImporting,
     SetSlotMigrating,
@@ -74,7 +69,7 @@ from shoal.cluster.failover import (
     successors,
 )
 from shoal.cluster.health import cluster_state, data_age, replica_progress, reports
-from shoal.cluster.layout import discovery, executor, join, readiness, rejoin, specs
+from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, hostnames, links
@@ -83,8 +78,8 @@ from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import Handoff
-from shoal.cluster.state.health import Report
+from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.health import HealthReport
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.saved import SavedConfig, restore_view, saved_config
@@ -92,7 +87,7 @@ from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.ticks import Ticker
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 
 class ClusterMachine:
@@ -140,9 +135,13 @@ class ClusterMachine:
         return self._context.history
 
     @property
-    def terms(self) -> TermState | None:
+    def durable_state(self) -> TermState | None:
         """The state of durable mode, if it is on."""
-        return self._context.terms
+        return self._context.durable_state
+
+    @property
+    def is_durable(self) -> bool:
+        return self._context.durable_state is not None
 
     @property
     def reports_voters(self) -> bool:
@@ -217,10 +216,10 @@ class ClusterMachine:
         return saved_config(self._context.view)
 
     def header(self) -> Header | None:
-        """The header of this node's packets, or None while it stays silent so that a replica takes over."""
-        return None if self._context.view.awaiting_failover else self._context.header()
+        """The header of this node's packets, or None while it feigns failure so that a replica takes over."""
+        return None if self._context.view.feigns_failure else self._context.header()
 
-    def report_of(self, node: Node) -> Report | None:
+    def report_of(self, node: Node) -> HealthReport | None:
         """What a node of a single shard has said about itself, if anything."""
         return reports.of(self._context, node)
 
@@ -265,13 +264,13 @@ class ClusterMachine:
         return cluster_state.is_outside(self.view, self.settings)
 
     @property
-    def reaches_keepers(self) -> bool:
-        """Whether a majority of the cluster record's keepers answers."""
-        return not keepers.why_no_majority(self.view)
+    def reaches_fencing_quorum(self) -> bool:
+        """Whether a majority of the fencing table's acceptors answers."""
+        return not fencing.why_no_majority(self.view)
 
     def awaits_successor(self, successor: Node) -> bool:
-        """Whether the voters and the keepers have yet to follow this node's handover to `successor`."""
-        return keepers.awaits_successor(self._context, successor)
+        """Whether the voters and the acceptors have yet to follow this node's handover to `successor`."""
+        return fencing.awaits_successor(self._context, successor)
 
     @property
     def hidden_slots(self) -> int:
@@ -376,10 +375,10 @@ class ClusterMachine:
         if context.myself.is_replica:
             ownership.follow_grandparent(context)
             election.advance(context)
-        if context.terms is not None:
-            terms.advance(context, context.terms)
-            if context.terms is None:
-                empty_restart.start_silence_if_empty(context)  # it restarted without the directive
+        if context.durable_state is not None:
+            terms.advance(context, context.durable_state)
+            if context.durable_state is None:
+                empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
         ownership.follow_successor(context)
         if context.view.handoffs:
@@ -387,7 +386,7 @@ class ClusterMachine:
         if context.settings.single_shard:
             requested_failover.advance(context)
         if context.topology_changed:
-            keepers.follow_voters(context)
+            fencing.follow_voters(context)
         shard_data.advance(context)
         cluster_state.update_state(context)
         gossip.announce_changes(context)
@@ -409,9 +408,9 @@ class ClusterMachine:
         links.warn_of_client_address(context)
         if context.settings.witness and not context.myself.is_witness:
             context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
-        specs.start(context)
+        desired_states.start(context)
         cluster_state.delay_start(context)
-        empty_restart.start_silence_if_empty(context)
+        empty_restart.feign_failure_if_empty(context)
         if context.myself.primary is not None:
             context.has_shard_data = shard_data.is_loaded(context, context.myself.primary)
             links.follow(context, context.myself.primary)
@@ -421,7 +420,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     """Pass an infrequent event to its rule. Return the reply if it is an operator's request."""
     match event:
         case LinkConnected(link):
-            specs.on_connected(context, link)
+            desired_states.on_connected(context, link)
             gossip.on_connected(context, link)
         case LinkClosed():
             discovery.on_closed(context, event)
@@ -450,16 +449,16 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             open_slots.receive_from_primary(context, request)
         case OpenSlotsCopied():
             open_slots.receive_full_sync(context, event)
-        case RecordHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
+        case SaveHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
             handoffs.handle(context, event)
         case PublishToCluster():
             _publish(context, event)
         case SettingsChanged():
             _on_settings_changed(context)
         case LayoutSet(layout):
-            specs.on_set(context, layout)
+            desired_states.on_set(context, layout)
         case LayoutRewritten(layout):
-            specs.on_rewritten(context, layout)
+            desired_states.on_rewritten(context, layout)
         case ExportEnded():
             executor.on_export_ended(context, event)
         case MarkerCopied(marker):
@@ -521,7 +520,7 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     Valkey drops the message and closes the link, unless it got a full header on that link while it already
     knew the sender. Our first PING may have arrived before that. So each link carries one more batch with a
     full header after the node has shown that it knows us. In a new cluster, that takes a node timeout.
-    A node with `counts_absence` runs Shoal, which remembers any full header.
+    Shoal remembers any full header.
     """
     full: Publish | None = None
     light = Publish(None, event.messages, event.sharded)
@@ -530,13 +529,13 @@ def _publish(context: Context, event: PublishToCluster) -> None:
     for node in members:
         link = node.link
         if link is not None and link.connected and not node.handshake:
-            link.is_identified |= node.counts_absence and link.pongs > 0
+            link.is_identified |= node.runs_shoal and link.pongs > 0
             if node.light_header_publish and link.is_identified:
                 context.send(link, light)
             else:
                 full = full or Publish(context.header(), event.messages, event.sharded)
                 context.send(link, full)
-            link.is_identified = node.knows_us or node.counts_absence
+            link.is_identified = node.knows_us or node.runs_shoal
 
 
 def _on_settings_changed(context: Context) -> None:
@@ -560,7 +559,7 @@ def _apply_settings(context: Context) -> None:
     me.client_address = settings.client_address.without_invalid_ips()
     me.zone = safe_zone(settings.availability_zone)
     me.nofailover = settings.replica_no_failover
-    me.wants_no_data = settings.witness
+    me.has_witness_directive = settings.witness
     me.light_header_publish = True
     links.apply_announced_ip(context)
     terms.apply_setting(context)

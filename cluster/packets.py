@@ -2,9 +2,6 @@
 
 The order matters. The header counts only if the sender is a known node. Gossip about other nodes comes last,
 after the sender's own role and slots are updated.
-
-The flags REPLACE_EARLY (do not wait for the sender's restart) and PROVES_LINKS (it proves `cluster-secret` on
-its client port too) are Shoal's own.
 """
 
 from __future__ import annotations
@@ -34,15 +31,15 @@ from shoal.cluster.membership import failure_detection, gossip, links, probes
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, old_files, ownership
-from shoal.cluster.state import health, layout_status, record, spec, term_state, voter_list
+from shoal.cluster.state import desired_state, fencing_table, health, layout_status, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import compaction, keepers, reconfiguration
+from shoal.cluster.voters import compaction, fencing, reconfiguration
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
-_OPEN_TO_STRANGERS = (invitations.MODULE_ID, discovery.MODULE_ID, spec.MODULE_ID)
+_OPEN_TO_STRANGERS = (invitations.MODULE_ID, discovery.MODULE_ID, desired_state.MODULE_ID)
 
 
 def receive(context: MachineContext, event: MessageReceived) -> None:
@@ -78,7 +75,7 @@ def _on_introduction(
     """
     if message.module == discovery.MODULE_ID:
         join.receive_hello(context, event, message, header, link)
-    elif message.module == spec.MODULE_ID:
+    elif message.module == desired_state.MODULE_ID:
         join.receive_notice(context, event, message, header, link)
     elif message.kind == invitations.INVITATION:
         newcomer.receive_invitation(context, message, header, link, event.peer_ip)
@@ -123,8 +120,8 @@ def _on_other(
             terms.receive(context, sender, module)
         case Module() as module if module.module == voter_list.MODULE_ID:
             reconfiguration.receive(context, sender, module, link)
-        case Module() as module if module.module == record.MODULE_ID:
-            keepers.receive(context, sender, module, link)
+        case Module() as module if module.module == fencing_table.MODULE_ID:
+            fencing.receive(context, sender, module, link)
         case Module() as module if module.module == compaction.MODULE_ID:
             compaction.receive(sender, module)
         case Module() as module if module.module == health.MODULE_ID:
@@ -166,7 +163,7 @@ def _on_ping(
     elif link.is_outbound and link.node is not None:
         link.pongs += 1
         # After an empty restart, we wait to be replaced, and send only probes: PINGs under a random ID.
-        if context.view.awaiting_failover:
+        if context.view.feigns_failure:
             probes.receive_reply(context, link.node, sender, message)
             if sender is not None and header.replica_of is None:  # it may have replaced us
                 ownership.receive_role(context, sender, header, None)

@@ -38,18 +38,18 @@ def has_own_work(context: MachineContext) -> bool:
     if context.election.started_ms or context.manual.active or context.sentinel.request is not None:
         return True
     # Until then, a change of the voters may be under way.
-    next_ballot_ms = max(context.voter_change.next_ballot_ms, context.keeper_change.next_ballot_ms)
+    next_ballot_ms = max(context.voter_change.next_ballot_ms, context.acceptor_change.next_ballot_ms)
     if context.health is not Health.OK or context.now_ms < next_ballot_ms:
         return True
     # Slots are changing hands, we are replacing a lost node, or we may not serve yet after a restart.
-    if view.handoffs or view.releases or view.replaces or view.awaiting_failover or context.awaits_majority:
+    if view.handoffs or view.releases or view.replaces or view.feigns_failure or context.awaits_majority:
         return True
     if context.must_redial or (context.myself.is_replica and not context.is_in_sync):
         return True
-    if (terms := context.terms) is None:
+    if (durable := context.durable_state) is None:
         return False
     # In durable mode, we poll the shard for a term, for what we have missed, or for the end of the mode.
-    return bool(terms.waiting_since_ms) or terms.is_recovering or not terms.has_directive
+    return bool(durable.waiting_since_ms) or durable.is_recovering or not durable.has_directive
 
 
 def _is_responsive(node: Node, now_ms: int) -> bool:

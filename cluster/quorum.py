@@ -1,4 +1,4 @@
-"""Majority quorums, for failure detection, elections, reconfiguration and the cluster record.
+"""Majority quorums, for failure detection, elections, reconfiguration and the fencing table.
 
 Any two majorities of one group share a node. While a group is reconfigured, a decision needs a *joint*
 majority, of both the old and the new group, as in Raft.

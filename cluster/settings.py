@@ -87,10 +87,10 @@ class ClusterSettings:
     resolve_hostnames: bool = False
     seeds: tuple[Seed, ...] = ()
     layout: Layout | None = None
-    """This node's directive. The layout in force is in `ClusterView.spec`."""
+    """This node's directive. The layout in force is in `ClusterView.desired_state`."""
     layout_paused: bool = False
     allows_data_loss: bool = False
-    awaits_records: bool = False
+    awaits_shared_state: bool = False
     """Whether this node has yet to catch up with the cluster's users, functions and directives.
 
     This is no directive. The server keeps it current.
@@ -104,14 +104,14 @@ class ClusterSettings:
     tls_replication: bool = False
 
     @property
-    def keeps_layout(self) -> bool:
+    def runs_layout_controller(self) -> bool:
         """Whether this node runs the layout controller."""
         return self.layout is not None
 
     @property
     def replaces_lost_nodes(self) -> bool:
         """Whether an empty node at a lost node's address is invited to replace it. A layout uses spares."""
-        return self.single_shard and not self.keeps_layout
+        return self.single_shard and not self.runs_layout_controller
 
     @property
     def allows_early_replacement(self) -> bool:

@@ -4,8 +4,6 @@ Timeouts are checked in every tick, cheap rules at most every `CRON_MS`, and the
 
 A node is *quiescent* while all is well and only pings are due. It then ticks less often, and sweeps each
 time.
-The *PONG times* are Shoal's own ping extension: every member's last PONG, which saves pings in a large
-cluster.
 """
 
 from __future__ import annotations
@@ -19,12 +17,12 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.failover import election, manual_failover, replica_migration, resignation
 from shoal.cluster.health import data_age, reports
-from shoal.cluster.layout import controller, join, readiness, specs
+from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, links, pong_times
 from shoal.cluster.replacement import newcomer, vacancies
 from shoal.cluster.slot_owners import handoffs
-from shoal.cluster.voters import compaction, keepers, reconfiguration
+from shoal.cluster.voters import compaction, fencing, reconfiguration
 
 CRON_MS = 100
 SWEEP_MS_PER_NODE = 10
@@ -102,8 +100,8 @@ class Ticker:
         data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
         self._last_sweep_ms = context.now_ms
         context.record_changes()
-        if context.terms is not None:
-            terms.update_nodes(context, context.terms)
+        if context.durable_state is not None:
+            terms.update_nodes(context, context.durable_state)
         terms.drop_stale_members(context)
         reconfiguration.advance(context)
         if context.settings.replaces_lost_nodes:
@@ -111,10 +109,10 @@ class Ticker:
             newcomer.advance(context)
         if context.settings.seeds or context.discovery.connections or context.discovery.obstacle:
             join.advance(context)
-        specs.advance(context)
-        keepers.follow_voters(context)
+        desired_states.advance(context)
+        fencing.follow_voters(context)
         compaction.advance(context)
-        keepers.spread(context)
+        fencing.spread(context)
         controller.reconcile(context)
         readiness.advance(context)
         failure_detection.expire_reports(context)

@@ -44,7 +44,7 @@ from shoal.cli.topology.reports import report
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
-from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, YIELDING, Stage, parse_handoffs
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, PAUSED_ON_SOURCE, Stage, parse_handoffs
 
 _BATCH_KEYS = 200
 _CONFLICTS_NAMED = 10
@@ -261,7 +261,7 @@ def _copied_slots(snapshot: Path, foreign: int) -> int:
     for record in records:
         if record.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
             slots |= record.slots
-        elif record.stage in YIELDING:
+        elif record.stage in PAUSED_ON_SOURCE:
             slots |= record.slots & foreign
     return slots
 

@@ -133,7 +133,7 @@ def _no_write_quorum(
     advice, command = replica_remedy(view, states, node)
     lost = _lost_keepers(view, state)
     if down and linked >= needed and not node.listed_ids("cluster_keepers"):
-        # Without a cluster record to fence the lost members, only forgetting them lets others count.
+        # Without a fencing table to fence the lost members, only forgetting them lets others count.
         advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
         lost = down
     return DurableProblem(
@@ -148,7 +148,7 @@ def _no_write_quorum(
 
 
 def _lost_keepers(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
-    """Return the keepers of the cluster record that are down, if the others are no quorum."""
+    """Return the keepers of the fencing table that are down, if the others are no quorum."""
     return down_among(view, subjects_of(state, "no-record-quorum"))
 
 

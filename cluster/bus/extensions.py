@@ -1,4 +1,4 @@
-"""Ping extensions: the optional, typed records at the end of a PING, PONG or MEET.
+"""Ping extensions: the optional, typed fields at the end of a PING, PONG or MEET.
 
 Each is `u32 length` (including these eight bytes), `u16 type`, `u16 unused`, then its data, padded to eight
 bytes. Unknown types are skipped, which lets different versions of Redis and Valkey share a cluster. Type 4 is

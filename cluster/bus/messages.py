@@ -70,7 +70,7 @@ class MessageFlag(IntFlag):
     EXT_DATA = 4
     RECENT = 32
     """Shoal's own: the sender's primary link is up. In a request for votes: skip the data age check."""
-    COUNTS_ABSENCE = 64
+    TRACKS_DATA_AGE = 64
     """Shoal's own: the sender tracks which replicas have been out of sync for too long to take over."""
     REPLACE_EARLY = 128
     """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""

@@ -1,1 +1,1 @@
-"""Durable mode: which node may lead a shard. Start with terms.py, then completeness.py and followers.py."""
+"""Durable mode: which node may lead a shard. Start with terms.py."""

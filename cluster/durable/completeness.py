@@ -4,14 +4,11 @@ How it arises: a node cannot tell from its data files alone whether they have al
 be old, cut short or replaced.
 Why it matters: a node that is wrongly complete lets a replica win without a write. A node that is needlessly
 incomplete makes its shard wait for all its nodes.
-The rule: a complete node saves its position in nodes.conf when it shuts down, and keeps it there while every
-marker is fsynced before it counts. At startup, it is complete if its files reach that position. Before it
-confirms a marker that its files may lack, it removes the position (see `MarkerLog.may_confirm`).
-An AOF without those fsyncs counts until the machine restarts (see `node/runtime/disk/boot_note.py`).
-
-A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
-term and sequence number of its last marker.
-A node is *complete* if it still has every write that it has confirmed.
+The rule: a complete node saves its replication position in nodes.conf when it shuts down, and keeps it there
+while every batch of writes, with the marker that ends it, is fsynced before it counts. At startup, it is
+complete if its files reach that position. Before it confirms a marker that its files may lack, it removes the
+position (see `MarkerLog.may_confirm`). An AOF without those fsyncs counts until the machine restarts (see
+`node/runtime/disk/boot_note.py`).
 """
 
 from __future__ import annotations

@@ -6,21 +6,12 @@ Why it matters: the shard copies its primary's data, so a write that the primary
 The rule: a primary needs a term before it serves, and a replica needs one before it requests votes. To win a
 term, a node collects promises from a takeover quorum of nodes that are not ahead of it. A node that has
 promised a term confirms no write of an earlier one. With a layout, the term must also be agreed in the
-cluster record, which fences a node that is behind the shard's last change of members.
+fencing table, which fences a node that is behind the shard's last change of members.
 Why it ends: the node with the greatest position can always win once it reaches a quorum. If that node is a
 replica and its primary is alive but behind, it forces an election.
 
-A *term* is a period with one leader, as in Raft. Further:
-- A *marker* is a record in the replication stream that numbers the writes before it. It also lists the
-  *members*, the nodes of the shard that count for quorums.
-- A node's *position* is the term and sequence number of its last marker.
-- A node is *complete* if it still has every write that it has confirmed.
-- A *takeover quorum* is enough members to overlap with every write quorum.
-- The *keepers* are the voters that save the cluster record.
-- *The directive* is `cluster-durable-replicas`.
-- A cluster with a *layout* (`view.spec`) manages itself. Its *spares* are empty nodes outside the shards.
-- `awaits_leader` is set from a restart with complete data until the node leads, or hears from a leader.
-
+Terms are Raft's, and promises are those of Paxos. A node's position is like Raft's last log term and index.
+It comes from the last marker in its replication stream, which also lists the shard's members.
 docs/internals/durable-mode.md has the whole argument. `node/server/durable/` confirms the writes.
 """
 
@@ -30,20 +21,20 @@ from collections.abc import Set as AbstractSet
 
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.durable import completeness, followers
+from shoal.cluster.durable import completeness, missing_directive
 from shoal.cluster.effects import Level
 from shoal.cluster.exchange import QUESTION, REPORT
 from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.fencing_table import FencingTable, ShardEntry
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Marker, Persistence, Term
-from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, TermState, TermStatus
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 QUESTIONS_PER_RETRY = 5
 """A shard that waits is polled this much faster than `exchange.retry_ms`, so at most every 200 ms."""
@@ -59,19 +50,19 @@ def apply_setting(context: Context) -> None:
 
     A primary that is already running when the mode is turned on has all of its shard's writes.
     """
-    state = context.terms
+    state = context.durable_state
     has_directive = bool(context.settings.durable_replicas)
     if state is not None:
         had_directive = state.has_directive
         state.has_directive = has_directive
-        if had_directive and not has_directive and not followers.has_durable_primary(context, state):
-            followers.leave(context)
+        if had_directive and not has_directive and not missing_directive.has_durable_primary(context, state):
+            missing_directive.leave(context)
     elif has_directive:
-        context.terms = TermState(context.myself.shard_id, context.marker)
+        context.durable_state = TermState(context.myself.shard_id, context.marker)
         if context.myself.is_primary and not context.view.refuses_psync:
-            context.terms.complete_at = NO_POSITION
+            context.durable_state.complete_at = NO_POSITION
     elif context.view.promised_term != NO_TERM:
-        followers.begin(context)
+        missing_directive.begin(context)
 
 
 def record_marker(
@@ -82,7 +73,7 @@ def record_marker(
     A full sync can move the dataset backwards. It is then incomplete until it has caught up again.
     """
     context.marker = marker
-    state = context.terms
+    state = context.durable_state
     if state is not None:
         if state.is_complete and state.marker is not None:
             state.complete_at = state.position
@@ -95,14 +86,14 @@ def record_marker(
 def receive(context: SlotContext, sender: Node, message: Module) -> None:
     """Handle a peer's status, and reply with ours if it asks."""
     try:
-        status = Status.decode(message.payload)
+        status = TermStatus.decode(message.payload)
     except ValueError:
         return
-    if context.terms is None:
-        followers.begin_if_durable(context, sender, status)
-    if (state := context.terms) is None:
+    if context.durable_state is None:
+        missing_directive.begin_if_durable(context, sender, status)
+    if (state := context.durable_state) is None:
         if message.kind == QUESTION:
-            followers.report_mode_off(context, sender)
+            missing_directive.report_mode_off(context, sender)
     elif status.shard == state.shard:
         _record_status(context, state, sender, status)
         if message.kind == QUESTION:
@@ -115,7 +106,7 @@ def receive(context: SlotContext, sender: Node, message: Module) -> None:
             state.have_left.add(sender.id)
 
 
-def _record_status(context: SlotContext, state: TermState, sender: Node, status: Status) -> None:
+def _record_status(context: SlotContext, state: TermState, sender: Node, status: TermStatus) -> None:
     """Store a status from our shard, and promise the sender's term if it may lead."""
     state.statuses[sender.id] = status
     state.have_left.discard(sender.id)
@@ -139,14 +130,16 @@ def advance(context: SlotContext, state: TermState) -> None:
     Runs after every event, after the election.
     """
     me = context.myself
-    if not state.has_directive and (me.shard_id != state.shard or followers.may_leave(context, state)):
+    if not state.has_directive and (
+        me.shard_id != state.shard or missing_directive.may_leave(context, state)
+    ):
         context.log(Level.NOTICE, "Durable mode has ended for this node.")
-        followers.leave(context)
+        missing_directive.leave(context)
         return
     if me.shard_id != state.shard:
         persistence = state.persistence
         state = TermState(me.shard_id, state.dataset_marker)
-        context.terms = state
+        context.durable_state = state
         context.view.promised_term = NO_TERM
         state.persistence = persistence
     if context.topology_changed or not state.nodes:
@@ -168,7 +161,7 @@ def advance(context: SlotContext, state: TermState) -> None:
     assert state.won in (None, context.view.promised_term), "a later promise ends the term that we hold"
     state.leading = state.won if me.is_primary and not _doubts_files(context, state) else None
     state.awaits_leader &= state.leading is None
-    if context.view.spec is not None and _needs_record(context, state):
+    if context.view.is_self_managing and _needs_record(context, state):
         _update_record(context, state)
     completeness.save(context, state)
     _announce(context, state)
@@ -203,7 +196,7 @@ def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
     marker = state.marker
     if not node.fail or marker is None or node.id in marker.ids:
         return False
-    return node.id in view.retired or not (state.is_recovering or node.is_early)
+    return node.id in view.retired or not (state.is_recovering or node.is_in_restart_grace)
 
 
 def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
@@ -220,64 +213,64 @@ def _is_reachable(view: ClusterView, node_id: str) -> bool:
     return node_id in view.nodes and not view.nodes[node_id].is_failing
 
 
-# The cluster record
+# The fencing table
 
 
 def record_copied(context: Context, marker: Marker) -> None:
-    """Remember a marker that has enough copies to go into the cluster record."""
-    if context.terms is not None:
-        context.terms.copied = marker
+    """Remember a marker that has enough copies to go into the fencing table."""
+    if context.durable_state is not None:
+        context.durable_state.replicated_marker = marker
 
 
 def _needs_record(context: Context, state: TermState) -> bool:
-    """Whether this shard's terms belong in the cluster record. Those of a spare do not.
+    """Whether this shard's terms belong in the fencing table. Those of a spare do not.
 
     Each spare is a shard of its own, which nobody else could lead.
     """
     has_members = state.marker is not None and state.marker.ids != {context.myself.id}
-    return state.shard in context.view.record.shards or len(state.nodes) > 1 or has_members
+    return state.shard in context.view.fencing_table.shards or len(state.nodes) > 1 or has_members
 
 
 def _update_record(context: SlotContext, state: TermState) -> None:
-    """Put our promised term, and the leader's latest members, into the cluster record.
+    """Put our promised term, and the leader's latest members, into the fencing table.
 
-    Promises are added even without keepers, because the first ones must learn of all terms.
+    Promises are added even without acceptors, because the first ones must learn of all terms.
     """
     view = context.view
-    marker = state.copied
-    if view.promised_term > view.record.entry(state.shard).term:
-        keepers.add(context, Record({state.shard: ShardEntry(view.promised_term)}))
-    if marker is not None and marker != state.recorded and marker.term == state.leading:
+    marker = state.replicated_marker
+    if view.promised_term > view.fencing_table.entry(state.shard).term:
+        fencing.add(context, FencingTable({state.shard: ShardEntry(view.promised_term)}))
+    if marker is not None and marker != state.agreed_marker and marker.term == state.leading:
         members = marker.ids & nodes_in_shard(view, state)
-        update = Record({state.shard: ShardEntry(marker.term, marker.position, members)})
-        if keepers.agree(context, update) and view.record.entry(state.shard).term == marker.term:
-            state.recorded = marker if keepers.is_in_force(view) else None
+        update = FencingTable({state.shard: ShardEntry(marker.term, marker.position, members)})
+        if fencing.agree(context, update) and view.fencing_table.entry(state.shard).term == marker.term:
+            state.agreed_marker = marker if fencing.is_in_force(view) else None
 
 
 def _is_term_agreed(context: SlotContext, state: TermState) -> bool:
-    """Propose our term for the cluster record, and return whether a quorum has saved it.
+    """Propose our term for the fencing table, and return whether a quorum has saved it.
 
-    TAKEOVER needs no quorum. A spare reads the record, because its files may be old.
+    TAKEOVER needs no quorum. A spare reads the fencing table, because its files may be old.
     """
     if state.force_at_ms:
         return True
     if not _needs_record(context, state):
-        return keepers.is_majority_where(context.view, lambda node: node.is_myself or node.record)
-    return keepers.agree(context, Record({state.shard: ShardEntry(context.view.promised_term)}))
+        return fencing.is_majority_where(context.view, lambda node: node.is_myself or node.fencing_table)
+    return fencing.agree(context, FencingTable({state.shard: ShardEntry(context.view.promised_term)}))
 
 
 def drop_stale_members(context: SlotContext) -> None:
-    """Remove obsolete members from the cluster record.
+    """Remove obsolete members from the fencing table.
 
     No shard must wait for us once we have left it, nor for the members from before the mode was off.
     """
     me = context.myself
     view = context.view
-    for shard, entry in view.record.shards.items():
+    for shard, entry in view.fencing_table.shards.items():
         if shard != me.shard_id and me.id in entry.members:
-            keepers.add(context, Record({shard: entry._replace(members=entry.members - {me.id})}))
-        elif shard == me.shard_id and context.terms is None and me.owns_slots and view.state_ok:
-            keepers.add(context, Record({shard: entry._replace(members=frozenset())}))
+            fencing.add(context, FencingTable({shard: entry._replace(members=entry.members - {me.id})}))
+        elif shard == me.shard_id and not context.is_durable and me.owns_slots and view.state_ok:
+            fencing.add(context, FencingTable({shard: entry._replace(members=frozenset())}))
 
 
 # Elections
@@ -285,7 +278,7 @@ def drop_stale_members(context: SlotContext) -> None:
 
 def may_take_over(context: SlotContext) -> bool:
     """Whether this replica may request votes, or use them. In durable mode, it must win a term first."""
-    state = context.terms
+    state = context.durable_state
     if state is None:
         return True
     state.is_candidate = True
@@ -294,13 +287,13 @@ def may_take_over(context: SlotContext) -> bool:
 
 def withdraw(context: Context) -> None:
     """Stop being a candidate, unless `may_take_over` is called again in this step."""
-    if context.terms is not None:
-        context.terms.is_candidate = False
+    if context.durable_state is not None:
+        context.durable_state.is_candidate = False
 
 
 def is_primary_behind(context: Context) -> bool:
     """Whether our primary is waiting for a term, with older data than ours or without the directive."""
-    state = context.terms
+    state = context.durable_state
     primary = context.myself.primary
     if state is None or primary is None or (status := state.statuses.get(primary.id)) is None:
         return False
@@ -315,7 +308,7 @@ def begin_takeover(context: Context) -> None:
 
     CLUSTER FAILOVER TAKEOVER makes this node a primary at once. It then tries to win a term as usual.
     """
-    if (state := context.terms) is not None:
+    if (state := context.durable_state) is not None:
         state.force_at_ms = context.now_ms + _proposal_timeout_ms(context)
         state.waiting_since_ms = 0
         state.awaits_leader = False
@@ -378,12 +371,14 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
 def _greatest_term(context: Context, state: TermState) -> Term:
     """Return the greatest known term, which this node must hold or outbid.
 
-    A winner outbids a mere proposal in the record only when it needs an agreement.
+    A winner outbids a mere proposal in the fencing table only when it needs an agreement.
     """
-    entry = context.view.record.entry(state.shard)
+    entry = context.view.fencing_table.entry(state.shard)
     promises = (status.promised for status in state.statuses.values())
     term = max(context.view.promised_term, entry.position[0], *promises)
-    needs_no_agreement = term == state.won and (context.myself.is_replica or state.copied == state.recorded)
+    needs_no_agreement = term == state.won and (
+        context.myself.is_replica or state.replicated_marker == state.agreed_marker
+    )
     return term if needs_no_agreement else max(term, entry.term)
 
 
@@ -476,20 +471,20 @@ def _must_yield(context: Context, state: TermState) -> bool:
 def _is_fenced(context: Context, state: TermState) -> bool:
     """Whether the members in our marker may be outdated, so that their quorum proves nothing.
 
-    That is so if the cluster record has a new term or a change of members after our position.
+    That is so if the fencing table has a new term or a change of members after our position.
     """
-    return state.position < context.view.record.entry(state.shard).position
+    return state.position < context.view.fencing_table.entry(state.shard).position
 
 
 def _possible_holders(context: Context, state: TermState) -> frozenset[str]:
     """Return the IDs of all nodes that may hold a confirmed write.
 
-    The record may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
+    The fencing table may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
     """
     view = context.view
     nodes = nodes_in_shard(context.view, state)
-    is_current = keepers.is_in_force(view) or _is_fenced(context, state)
-    return nodes | view.record.entry(state.shard).members if is_current else nodes
+    is_current = fencing.is_in_force(view) or _is_fenced(context, state)
+    return nodes | view.fencing_table.entry(state.shard).members if is_current else nodes
 
 
 def _may_be_replaced(context: Context, state: TermState) -> bool:
@@ -550,9 +545,9 @@ def _announce(context: Context, state: TermState) -> None:
         _log_obstacle(context, state)
 
 
-def _status(context: Context, state: TermState) -> Status:
+def _status(context: Context, state: TermState) -> TermStatus:
     is_primary = context.myself.is_primary
-    return Status(
+    return TermStatus(
         state.shard,
         context.view.promised_term,
         state.position,
@@ -571,7 +566,7 @@ def _log_obstacle(context: Context, state: TermState) -> None:
     state.awaited = silent.union(state.nodes_ahead)
     if ahead := state.nodes_ahead:
         obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"
-    elif missing := keepers.why_no_majority(context.view):
+    elif missing := fencing.why_no_majority(context.view):
         obstacle = missing
     elif silent:
         obstacle = f"there is no answer from {', '.join(sorted(silent))}, which may have newer writes"

@@ -15,12 +15,12 @@ from shoal.support.lazy_dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class Silence:
+class FeignedFailure:
     """The state of a primary that has restarted empty, and answers no ping so that a replica takes over."""
 
     since_ms: int = 0
-    """When the silence began or, afterward, when it ended."""
-    resigned_on: frozenset[int] = frozenset()
+    """When the feigning began or, afterward, when it ended."""
+    declared_on: frozenset[int] = frozenset()
     """The open links on which we have sent FAIL about ourselves."""
     newer: dict[str, tuple[int, int]] = field(default_factory=dict)
     """If our files are only old: for each replica that is ahead of them, its data's config epoch and time."""
@@ -47,10 +47,10 @@ class FailoverContext(SlotContext):
 
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         super().__init__(view, settings, rng, dataset)
-        self.silence = Silence()
+        self.feigned_failure = FeignedFailure()
         self.resignation: Resignation | None = None
         self.why_not_serving = ""
-        self.is_unlinked = False
+        self.has_no_linked_replica = False
         """This and `why_not_serving` are from the last `HealthChanged`."""
         self.awaits_first_replica = False
         """Whether this node was a replica, and has not had an in-sync replica of its own since."""

@@ -1,13 +1,6 @@
 """The candidate's side of an election: a replica waits its turn, requests votes and replaces its primary.
 
 The voter's side is in voting.py.
-
-*Siblings* are replicas of the same primary. A *handoff* is the saved state of an atomic slot migration.
-In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term. A
-*follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
-
-The flags RECENT and COUNTS_ABSENCE are Shoal's own. They keep a replica that has long been out of sync from
-taking over.
 """
 
 from __future__ import annotations
@@ -21,7 +14,7 @@ from shoal.cluster.bus.messages import (
     MessageFlag,
     MessageType,
 )
-from shoal.cluster.durable import followers, terms
+from shoal.cluster.durable import missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
@@ -139,11 +132,11 @@ def _reason_not_to_run(context: Context, is_manual: bool) -> str | None:
     When a durable cluster starts node by node, a replica may have to replace its primary before the voters
     are up. A request that they miss would be repeated only after four node timeouts.
     """
-    if is_manual and not context.is_follower:
+    if is_manual and not context.lacks_durable_directive:
         return _reason_bound(context)
     if reason := _reason_ineligible(context):
         return reason
-    if context.terms is None or context.election.requested:
+    if not context.is_durable or context.election.requested:
         return None
     if context.view.is_majority_where(lambda node: node.connected):
         return None
@@ -158,13 +151,15 @@ def _reason_bound(context: Context) -> str | None:
 
 def _reason_ineligible(context: Context) -> str | None:
     """Explain why this replica's configuration, vote or data rules out an automatic failover."""
-    if context.is_follower:
-        return followers.LACKS_DIRECTIVE
+    if context.lacks_durable_directive:
+        return missing_directive.LACKS_DIRECTIVE
     if context.settings.replica_no_failover:
         return "this replica is configured not to fail over"
     if reason := _reason_bound(context):
         return reason
-    if context.terms is not None and (context.terms.marker is not None or terms.is_primary_behind(context)):
+    if context.durable_state is not None and (
+        context.durable_state.marker is not None or terms.is_primary_behind(context)
+    ):
         return None  # the shard's other nodes will tell whether our data is recent enough
     if not context.has_shard_data:
         return "this replica does not have its primary's data yet"
@@ -225,7 +220,7 @@ def deadline_ms(context: Context) -> float:
     """When `advance` must run next if no event arrives."""
     if not context.election.started_ms or context.myself.primary is None:
         return inf
-    if context.terms is not None and context.terms.waiting_since_ms:
+    if context.durable_state is not None and context.durable_state.waiting_since_ms:
         return inf
     return retry_at_ms(context) if context.election.requested else start_at_ms(context)
 
@@ -342,7 +337,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
     reconfiguration.introduce_candidate(context)
-    was_chosen_by_primary = is_forced and primary.has_resigned
+    was_chosen_by_primary = is_forced and primary.has_declared_own_failure
     if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
         context.broadcast(Fail(context.header(), primary.id))
     election.needs_check = not is_forced and data_age.needs_check(context)
@@ -355,9 +350,9 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
 def receive_vote(context: Context, sender: Node, header: Header) -> None:
     """Count a vote for the current attempt, once per epoch and voter.
 
-    If we asked the voters to check the age of our data, only those that can do so (COUNTS_ABSENCE) count.
+    If we asked the voters to check the age of our data, only those that can do so (TRACKS_DATA_AGE) count.
     """
-    if context.election.needs_check and MessageFlag.COUNTS_ABSENCE not in header.message_flags:
+    if context.election.needs_check and MessageFlag.TRACKS_DATA_AGE not in header.message_flags:
         return
     if context.view.votes(sender) and header.current_epoch in context.election.votes:
         context.election.votes[header.current_epoch].add(sender.id)

@@ -5,20 +5,20 @@ timeout. The primary still owns its slots but has no keys. This may hit most or 
 Why it matters: no node detects a failure. The replicas sync from the empty primary and so delete the last
 copies of the data.
 The rule:
-- While `view.awaiting_failover` is set, the primary is *silent*: it serves no keys, refuses PSYNC and answers
+- The primary feigns failure: it serves no keys, refuses PSYNC and answers
   no ping. Its peers fail it over, and the winner's claim makes it a replica.
-- A failover needs a majority of the primaries, and those may be silent too. So a silent primary still votes.
-  And once a replica reports a greater offset than its own, it *resigns*: it sends a FAIL message about
+- A failover needs a majority of the primaries, and those may be feigning too. So it still votes.
+  And once a replica reports a greater offset than its own, it sends a FAIL message about
   itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
-- A replica whose primary has resigned runs for election however old its data is.
-- With old data, the silence begins when a replica shows a later stamp, and the primary names its successor.
+- A replica whose primary has sent that FAIL runs for election however old its data is.
+- With old data, the feigning begins when a replica shows a later stamp, and the primary names its successor.
   A *stamp* is a config epoch and a time that are saved with the data, so it orders copies across restarts.
-- The silence ends when every replica has reported that it has nothing to save.
+- The feigning ends when every replica has reported that it has nothing to save.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
-(`view.refuses_psync`). If a replica with data has turned up by then, the silence starts again. A replica
+(`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
 that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
-With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary ends its silence, but
+With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary answers pings again, but
 serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
 It need not wait if its AOF shows that the keys were deleted.
 
@@ -32,7 +32,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Fail
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import election
-from shoal.cluster.failover.context import FailoverContext, Silence
+from shoal.cluster.failover.context import FailoverContext, FeignedFailure
 from shoal.cluster.health import cluster_state, reports
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context
@@ -46,87 +46,88 @@ STAMPS_MS = 1200
 """Within this time, each running replica tries to sync, and so shows its stamp."""
 
 
-def start_silence_if_empty(context: FailoverContext) -> None:
-    """At startup: go silent if this primary has slots and replicas but no keys.
+def feign_failure_if_empty(context: FailoverContext) -> None:
+    """At startup: feign failure if this primary has slots and replicas but no keys.
 
     Durable mode has a stronger rule, for which the node must answer (see terms.py).
     """
     me = context.myself
-    if context.terms is not None or not (me.owns_slots and me.replicas and context.dataset.is_empty()):
+    if context.is_durable or not (me.owns_slots and me.replicas and context.dataset.is_empty()):
         return
-    _start_silence(context, "owns slots and has replicas, but came back without data")
+    _start_feigning(context, "owns slots and has replicas, but came back without data")
 
 
 def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> None:
-    """Go silent, because a replica has shown newer data than our files have.
+    """Feign failure, because a replica has shown newer data than our files have.
 
     Files that are older than a replica's data count like none (see `stamps.py` in the server).
     """
     if context.view.nodes.get(node_id) not in context.myself.replicas:
         return  # it tries again, and we meet it meanwhile
-    if not context.view.awaiting_failover:
-        _start_silence(context, f"came back with older data than {node_id} has")
-    context.silence.newer[node_id] = stamp
+    if not context.view.feigns_failure:
+        _start_feigning(context, f"came back with older data than {node_id} has")
+    context.feigned_failure.newer[node_id] = stamp
 
 
-def _start_silence(context: FailoverContext, reason: str) -> None:
+def _start_feigning(context: FailoverContext, reason: str) -> None:
     """Close all links, and stop answering pings and PSYNC."""
     links.close_all(context)
-    context.view.awaiting_failover = context.view.refuses_psync = True
-    context.silence = Silence(since_ms=context.now_ms)
+    context.view.feigns_failure = context.view.refuses_psync = True
+    context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
     text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
     context.log(Level.WARNING, text)
 
 
 def advance(context: FailoverContext) -> None:
-    """Continue the silence or, after it, decide whether replicas may sync again.
+    """Continue to feign failure or, afterwards, decide whether replicas may sync again.
 
     Runs after every event, before the cluster state is updated.
     """
-    if context.view.awaiting_failover:
-        _advance_silence(context)
+    if context.view.feigns_failure:
+        _continue_feigning(context)
     elif context.view.refuses_psync and _could_serve(context):
         context.view.refuses_psync = bool(awaited_replicas(context))
-        if any(node.data_received_ms >= context.silence.since_ms for node in _replicas_with_data(context)):
-            start_silence_if_empty(context)
+        if any(
+            node.data_received_ms >= context.feigned_failure.since_ms for node in _replicas_with_data(context)
+        ):
+            feign_failure_if_empty(context)
         elif not context.view.refuses_psync and context.dataset.is_empty():
             context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
 
 
 def awaited_replicas(context: FailoverContext) -> list[Node]:
-    """The replicas that may have the last copy, and that a cluster with a layout does not give up.
+    """Return the replicas that may have the last copy, and that a self-managing cluster keeps waiting for.
 
-    A cluster with a layout manages itself. It stops waiting for a *displaced* replica: one whose hostname or
-    address now belongs to a new node.
+    One whose hostname or address now belongs to a new node will not return.
     """
     view = context.view
     settings = context.settings
     is_empty = view.refuses_psync and context.myself.owns_slots and context.dataset.is_empty()
-    if not (is_empty and settings.keeps_layout) or settings.allows_data_loss or context.terms is not None:
+    if not (is_empty and settings.runs_layout_controller) or settings.allows_data_loss or context.is_durable:
         return []
     if settings.has_aof and context.data_shard:
         return []  # the AOF shows that the keys were deleted
     unheard = [node for node in context.myself.replicas if not node.data_received_ms]
-    return [node for node in unheard + _replicas_with_data(context) if not view.is_displaced(node)]
+    return [node for node in unheard + _replicas_with_data(context) if not view.is_address_reused(node)]
 
 
-def _advance_silence(context: FailoverContext) -> None:
-    """Have a replica with data take over, or end the silence if there is none or it times out."""
+def _continue_feigning(context: FailoverContext) -> None:
+    """Have a replica with data take over, or stop feigning if there is none or it times out."""
     holders = _replicas_with_data(context)
     have_all_reported = all(replica.data_received_ms for replica in context.myself.replicas)
     # A replica that has only answered a probe does not know our address, so it cannot get our vote.
     heard_ms = max((node.data_received_ms for node in holders if node.inbound_link), default=0)
-    is_overdue = context.now_ms >= context.silence.since_ms + _grace_ms(context)
+    is_overdue = context.now_ms >= context.feigned_failure.since_ms + _grace_ms(context)
     if have_all_reported and not holders:
-        _end_silence(context)
+        _stop_feigning(context)
     elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
-        _end_silence(context)
+        _stop_feigning(context)
         context.view.refuses_psync = context.awaits_majority = True
-        context.silence = Silence(since_ms=context.now_ms)
-    elif context.silence.newer and not is_overdue:
+        context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
+    elif context.feigned_failure.newer and not is_overdue:
         _name_successor(context)
     elif holders and (have_all_reported or is_overdue):
-        _resign(context)
+        _declare_own_failure(context)
         _renew_quiet_links(context, holders)
         if is_overdue:
             _ask_for_an_operator(context, holders)
@@ -139,7 +140,7 @@ def _grace_ms(context: Context) -> int:
 
 def _replicas_with_data(context: FailoverContext) -> list[Node]:
     """Return the replicas that have shown newer data than ours."""
-    newer = context.silence.newer
+    newer = context.feigned_failure.newer
     replicas = context.myself.replicas
     return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
 
@@ -148,22 +149,22 @@ def _could_serve(context: Context) -> bool:
     return not context.awaits_majority and context.now_ms >= cluster_state.writable_at_ms(context)
 
 
-def _end_silence(context: Context) -> None:
+def _stop_feigning(context: Context) -> None:
     """Rejoin the cluster bus as a primary."""
-    links.end_silence(context)
+    links.stop_feigning_failure(context)
     context.log(Level.NOTICE, "No replica took over: serving again.")
     context.changed(announce=True)
     links.connect_missing(context)
 
 
-def _resign(context: FailoverContext) -> None:
+def _declare_own_failure(context: FailoverContext) -> None:
     """Send FAIL once on each link that a known node has opened. Our own links carry only probes."""
-    silence = context.silence
+    state = context.feigned_failure
     inbound = {link.id: link for link in context.view.links.values() if link.node and not link.is_outbound}
     for link_id, link in inbound.items():
-        if link_id not in silence.resigned_on:
-            context.send(link, Fail(context.header(), context.myself.id), despite_silence=True)
-    silence.resigned_on = frozenset(inbound)
+        if link_id not in state.declared_on:
+            context.send(link, Fail(context.header(), context.myself.id), even_if_feigning=True)
+    state.declared_on = frozenset(inbound)
 
 
 def _name_successor(context: FailoverContext) -> None:
@@ -171,19 +172,19 @@ def _name_successor(context: FailoverContext) -> None:
 
     Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps.
     """
-    silence = context.silence
+    state = context.feigned_failure
     me = context.myself
-    ahead = [node for node in me.replicas if node.id in silence.newer]
+    ahead = [node for node in me.replicas if node.id in state.newer]
     wait_ms = min(STAMPS_MS, context.settings.node_timeout_ms // 2)  # or the usual election comes first
-    if not ahead or (ahead != me.replicas and context.now_ms < silence.since_ms + wait_ms):
+    if not ahead or (ahead != me.replicas and context.now_ms < state.since_ms + wait_ms):
         return
-    best = max(ahead, key=lambda node: (silence.newer[node.id], node.replication_offset))
+    best = max(ahead, key=lambda node: (state.newer[node.id], node.replication_offset))
     link = context.view.links.get(best.inbound_link)
-    if link is not None and not silence.resigned_on & context.view.links.keys():
-        silence.resigned_on = frozenset([link.id])
+    if link is not None and not state.declared_on & context.view.links.keys():
+        state.declared_on = frozenset([link.id])
         request = reports.message_about(context, MessageKind.TAKE_OVER, me)
         for message in (Fail(context.header(), me.id), request):
-            context.send(link, message, despite_silence=True)
+            context.send(link, message, even_if_feigning=True)
 
 
 def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
@@ -198,8 +199,8 @@ def _renew_quiet_links(context: Context, replicas: list[Node]) -> None:
 
 def _ask_for_an_operator(context: FailoverContext, replicas: list[Node]) -> None:
     """Warn once that a replica has data but does not take over."""
-    if not context.silence.has_warned:
-        context.silence.has_warned = True
+    if not context.feigned_failure.has_warned:
+        context.feigned_failure.has_warned = True
         best = max(replicas, key=lambda replica: replica.replication_offset)
         context.log(
             Level.WARNING,

@@ -5,7 +5,8 @@ and refuses new ones. A paused process, a slow command and a lossy network do ne
 Why it matters: the node timeout exists to tell a slow node from a dead one. Here it only prolongs the outage.
 The rule:
 - A peer has exited if our link to it was up, both links are now closed, and its bus port refuses us. We mark
-  it PFAIL at once, and voters report that to its shard. The flag is *early* until the node timeout passes.
+  it PFAIL at once, and voters report that to its shard. Until the node timeout passes, the flag is *early*,
+  and the peer is in its restart grace.
 - Only a member of that shard turns early reports into FAIL, with the usual majority. For a primary, it must
   be a replica that can take over now and misses no write that it knows of.
 - An early flag does not count for the cluster state or for replica migration, and it is not saved. So if no
@@ -43,11 +44,11 @@ CRASH_LOOP_EXITS = 3
 
 def suspect_if_exited(context: Context, node: Node) -> None:
     """Mark `node` early if it has exited. A FAIL message about it may have arrived first."""
-    if node.is_early or not _has_exited(context, node):
+    if node.is_in_restart_grace or not _has_exited(context, node):
         return
     if node.pfail or context.now_ms >= failure_detection.timeout_at_ms(context, node):
         return
-    node.is_early = True
+    node.is_in_restart_grace = True
     context.log(Level.NOTICE, f"Node {name_of(node)} has closed its links and refuses connections.")
     if node.fail:
         context.persist()
@@ -64,9 +65,9 @@ def advance(context: FailoverContext) -> None:
     for node in _shard_of(context.myself):
         if _has_exited(context, node):
             suspect_if_exited(context, node)
-            if node.is_early and node.pfail and (node.is_replica or _can_replace(context, node)):
+            if node.is_in_restart_grace and node.pfail and (node.is_replica or _can_replace(context, node)):
                 failure_detection.fail_if_quorum(context, node)
-        elif node.is_early and not _may_skip_timeout(context, node):
+        elif node.is_in_restart_grace and not _may_skip_timeout(context, node):
             failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica
 
 
@@ -86,7 +87,7 @@ def _has_exited(context: Context, node: Node) -> bool:
         and _may_skip_timeout(context, node)
         and node.inbound_link not in context.view.links
         and not (node is context.myself.primary and context.primary_link_up)
-        and not context.view.awaiting_failover
+        and not context.view.feigns_failure
     )
 
 

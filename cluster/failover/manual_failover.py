@@ -4,10 +4,6 @@ The replica asks its primary to pause writes (MFSTART), and the primary announce
 replica reaches that offset, it requests votes without delay. The FORCE_ACK flag lets voters grant them
 although the primary has not failed. FORCE skips the exchange with the primary, and TAKEOVER also skips the
 election.
-
-In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term. A
-*follower* is a node of a durable shard that lacks `cluster-durable-replicas`, and so may not lead.
-A primary has *resigned* if it has sent FAIL about itself, after a restart with no or old data.
 """
 
 from __future__ import annotations
@@ -61,7 +57,7 @@ def ask_to_force(context: Context, replica: Node, primary: Node) -> None:
 def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
     """Start the manual failover that another node asks for, unless that could lose writes.
 
-    A forced one needs durable mode, or a primary that has resigned.
+    A forced one needs durable mode, or a primary that has declared itself failed after losing its data.
     """
     if context.myself.primary is None:
         return
@@ -69,9 +65,9 @@ def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
         if force and context.manual.primary_offset is not None and _needs_no_link(context):
             _start(context)
         return
-    is_durable = context.terms is not None and context.terms.marker is not None
-    may_force = is_durable or context.myself.primary.has_resigned
-    may_lead = context.has_shard_data and not (context.is_follower or context.myself.nofailover)
+    is_durable = context.durable_state is not None and context.durable_state.marker is not None
+    may_force = is_durable or context.myself.primary.has_declared_own_failure
+    may_lead = context.has_shard_data and not (context.lacks_durable_directive or context.myself.nofailover)
     loses_no_write = may_force if force else (context.primary_link_up or _needs_no_link(context))
     if may_lead and loses_no_write:
         _record_fault(context, context.myself.primary)
@@ -88,7 +84,7 @@ def _needs_no_link(context: FailoverContext) -> bool:
     """
     is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
     is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
-    return is_cut_off and is_current and context.terms is None and not data_age.needs_check(context)
+    return is_cut_off and is_current and not context.is_durable and not data_age.needs_check(context)
 
 
 def _record_fault(context: Context, primary: Node) -> None:

@@ -44,9 +44,9 @@ def migrate(context: FailoverContext) -> None:
     view = context.view
     if me.primary is None or not context.settings.allow_replica_migration or not view.state_ok:
         return
-    if context.terms is not None:
+    if context.is_durable:
         return  # in durable mode, we may hold the only other copy of a confirmed write
-    if view.spec is not None and context.settings.keeps_layout:
+    if view.is_self_managing and context.settings.runs_layout_controller:
         return  # the layout's planner places the replicas
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
     barrier = max(1, context.settings.migration_barrier)

@@ -19,12 +19,6 @@ if there is one. A successor to which no replica has ever linked stays, because 
 
 Other servers and earlier releases send no reports, so they are never asked. They vote as in any manual
 failover.
-
-A *report* is what a Shoal node tells its peers about its health, its replication link and its priority. In
-*durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
-A node that *promises* a term saves it in nodes.conf, and confirms no write of an earlier one.
-`awaits_records` means that this node serves no keys, because it has yet to catch up with the cluster's users,
-functions and directives. `is_unlinked` means that no replica has a replication link to it.
 """
 
 from __future__ import annotations
@@ -36,7 +30,7 @@ from shoal.cluster.failover.context import FailoverContext, Resignation
 from shoal.cluster.health import reports
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import Health, Report
+from shoal.cluster.state.health import Health, HealthReport
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.view import Node
 
@@ -47,7 +41,7 @@ DISK_TESTS = 3
 def record_health(context: FailoverContext, event: HealthChanged) -> None:
     context.health = event.health
     context.why_not_serving = event.why_not_serving
-    context.is_unlinked = event.is_unlinked
+    context.has_no_linked_replica = event.has_no_linked_replica
 
 
 def advance(context: FailoverContext) -> None:
@@ -93,7 +87,7 @@ def _unlinked_successors(context: FailoverContext) -> list[Node]:
     (`is_complete`), or the offsets would not show who has the most data.
     """
     replicas = context.myself.replicas
-    if context.terms is not None or not (context.is_unlinked and context.settings.awaits_records):
+    if context.is_durable or not (context.has_no_linked_replica and context.settings.awaits_shared_state):
         return []
     for node in replicas:
         report = reports.of(context, node)
@@ -109,7 +103,7 @@ def _depends_on_our_saves(context: FailoverContext, state: Resignation, able: li
     In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf.
     """
     others = [node for node in able if not node.is_myself]
-    return context.terms is not None and isinstance(_choose(context, state, others), str)
+    return context.is_durable and isinstance(_choose(context, state, others), str)
 
 
 def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> Node | str:
@@ -148,7 +142,7 @@ def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> N
 def _is_linked(context: FailoverContext, replica: Node) -> bool:
     """Whether the replica receives our replication stream, and has not stalled."""
     report = reports.of(context, replica)
-    if context.is_unlinked or replica.id in context.progress.stalled:
+    if context.has_no_linked_replica or replica.id in context.progress.stalled:
         return False
     return report is not None and report.has_link
 
@@ -158,16 +152,18 @@ def _can_commit(context: Context, node: Node) -> bool:
     return node.connected and reports.health_of(context, node) is not Health.UNSAVED
 
 
-def _candidates_for_force(context: FailoverContext, healthy: dict[Node, Report]) -> dict[Node, Report]:
+def _candidates_for_force(
+    context: FailoverContext, healthy: dict[Node, HealthReport]
+) -> dict[Node, HealthReport]:
     """Return the healthy replicas that lack a link only because of this primary's fault.
 
     A primary that has had no replica in sync since its promotion (`awaits_first_replica`) does not take
     missing links alone for its own fault. Its successor would fare no better.
     """
-    if context.terms is None:
+    if not context.is_durable:
         return {node: healthy[node] for node in _unlinked_successors(context) if node in healthy}
-    prevents_links = context.is_unlinked and (
-        context.settings.awaits_records or not context.awaits_first_replica
+    prevents_links = context.has_no_linked_replica and (
+        context.settings.awaits_shared_state or not context.awaits_first_replica
     )
     if not (prevents_links or context.health in (Health.STUCK, Health.UNSAVED)):
         return {}
@@ -201,7 +197,7 @@ def _request_handover(context: FailoverContext, state: Resignation, successor: N
     state.asked = {successor.id} if successor.id in state.asked else {successor.id, *state.asked}
     context.log(Level.WARNING, f"This primary asks replica {successor.id} to take over, because {why}.")
     context.record_own(Kind.ROLE, f"asked {successor.id} to take over, because {why}")
-    if context.terms is None or _is_linked(context, successor):
+    if not context.is_durable or _is_linked(context, successor):
         manual_failover.ask_to_take_over(context, successor)
     else:
         manual_failover.ask_to_force(context, successor, context.myself)

@@ -10,7 +10,7 @@ The rule:
   copy of an empty shard.
 - A dataset can get another shard id: a primary starts from a backup, or announces its first id after an
   upgrade from Redis 7.0. The files keep the old id until they are replaced, so nodes.conf lists it in
-  `view.former_shards`. The list ends with a change of shards, or when unrelated data arrives.
+  `view.former_shard_ids`. The list ends with a change of shards, or when unrelated data arrives.
 - At startup, a replica has its shard's data if the files have one of these ids.
 
 Files of Redis, Valkey and earlier releases have no id. Only for them do the keys decide.
@@ -29,7 +29,7 @@ def is_loaded(context: Context, primary: Node) -> bool:
     if context.view.awaits_copy:
         return False
     if context.data_shard:
-        return context.data_shard in (context.myself.shard_id, *context.view.former_shards)
+        return context.data_shard in (context.myself.shard_id, *context.view.former_shard_ids)
     return _has_keys_of(context, primary)
 
 
@@ -58,8 +58,8 @@ def advance(context: Context) -> None:
     shard_id = context.myself.shard_id
     if context.data_shard == shard_id or not context.has_shard_data or not current(context):
         return
-    if context.data_shard and context.data_shard not in view.former_shards:
-        view.former_shards |= {context.data_shard}
+    if context.data_shard and context.data_shard not in view.former_shard_ids:
+        view.former_shard_ids |= {context.data_shard}
         context.persist(fsync=True)
     context.data_shard = shard_id
 
@@ -71,6 +71,6 @@ def on_copied(context: Context, event: DatasetCopied) -> None:
     """
     source = context.view.nodes.get(event.primary or context.myself.id)
     context.data_shard = source.shard_id if source is not None else ""
-    if not event.is_related and context.view.former_shards:
-        context.view.former_shards = frozenset()
+    if not event.is_related and context.view.former_shard_ids:
+        context.view.former_shard_ids = frozenset()
         context.persist(fsync=True)

@@ -2,7 +2,6 @@
 
 Elections, resignations, SENTINEL FAILOVER and SHUTDOWN FAILOVER all rank replicas with `_sort_key`.
 Disaster recovery uses only its first criterion, the offset (see `best_without_election`).
-A *report* is what a node tells its peers about itself, such as its health and its `replica-priority`.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from __future__ import annotations
 from shoal.cluster.health import reports
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import Report
+from shoal.cluster.state.health import HealthReport
 from shoal.cluster.state.view import Node
 
 NO_MAJORITY = "Not enough available Sentinels to reach the majority and authorize a failover"
@@ -20,7 +19,7 @@ NO_TAKEOVER_QUORUM = "Not enough nodes with data to reach the takeover quorum of
 # Ranking
 
 
-def _sort_key(offset: int, report: Report | None, *, is_forced: bool) -> tuple[int, int, int]:
+def _sort_key(offset: int, report: HealthReport | None, *, is_forced: bool) -> tuple[int, int, int]:
     """Return a replica's sort key. The smallest is the best successor.
 
     In a forced failover, the writes that the successor lacks are lost, so the offset comes first. Otherwise
@@ -33,7 +32,7 @@ def _sort_key(offset: int, report: Report | None, *, is_forced: bool) -> tuple[i
     return is_broken, priority, -offset
 
 
-def best_replica(candidates: dict[Node, Report], *, is_forced: bool) -> Node:
+def best_replica(candidates: dict[Node, HealthReport], *, is_forced: bool) -> Node:
     """Return the best of these replicas. The smaller ID breaks a tie."""
     return min(
         candidates,
@@ -116,5 +115,5 @@ def _is_complete(context: Context, node: Node) -> bool:
     """Whether the node still has every write that it has confirmed, as far as we know."""
     if (report := reports.of(context, node)) is not None:
         return report.is_complete
-    status = context.terms.statuses.get(node.id) if context.terms is not None else None
+    status = context.durable_state.statuses.get(node.id) if context.durable_state is not None else None
     return status is None or status.is_complete

@@ -1,9 +1,6 @@
 """The voter's side of an election: a voter grants or denies its vote.
 
 The candidate's side is in election.py.
-
-A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
-replica takes over. It still votes.
 """
 
 from __future__ import annotations
@@ -24,7 +21,7 @@ from shoal.cluster.voters import reconfiguration
 
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
-"""A running node pings a silent one about once in each node timeout."""
+"""A running node pings one that does not answer about once in each node timeout."""
 
 
 def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
@@ -69,8 +66,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     if sender.primary is me.primary:
         context.election = Election()
     context.persist(fsync=True)
-    link = sender.link if sender.connected and not view.awaiting_failover else arrived_on
-    context.send(link, FailoverAuthAck(context.header()), despite_silence=True)
+    link = sender.link if sender.connected and not view.feigns_failure else arrived_on
+    context.send(link, FailoverAuthAck(context.header()), even_if_feigning=True)
     context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
     context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
 
@@ -84,7 +81,7 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
     primary = candidate.primary
     if primary is None or not primary.fail or primary.config_epoch <= header.config_epoch:
         return
-    entry = context.view.record.entry(primary.shard_id)
+    entry = context.view.fencing_table.entry(primary.shard_id)
     has_term = entry.members and entry.term.node == candidate.id
     if has_term or not primary.slot_bits & ~bitmap_to_bits(header.slots):
         context.send(
@@ -134,9 +131,10 @@ def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
 def _has_failed(context: Context, primary: Node) -> bool:
     """Whether this voter considers the candidate's primary failed.
 
-    Silent primaries do not answer each other, and flag no node. They go by what they have not heard.
+    Primaries that feign failure after an empty restart do not answer each other, and flag no node. They go by
+    what they have not heard.
     """
-    if primary.fail or not context.view.awaiting_failover:
+    if primary.fail or not context.view.feigns_failure:
         return primary.fail
     quiet_ms = context.now_ms - primary.data_received_ms
     return not primary.data_received_ms or quiet_ms > QUIET_FACTOR * context.settings.node_timeout_ms

@@ -1,9 +1,4 @@
-"""The cluster state, ok or fail: whether all slots are covered and this node reaches the majority.
-
-A *handoff* is the saved state of an atomic slot migration.
-A failure flag is *early* if it was set because the node's process has exited, and the node timeout has yet to
-pass.
-"""
+"""The cluster state, ok or fail: whether all slots are covered and this node reaches the majority."""
 
 from __future__ import annotations
 
@@ -59,7 +54,7 @@ def may_be_replaced(context: Context, now_ms: int) -> bool:
     if now_ms < context.yields_until_ms:
         return context.myself.is_primary
     is_waiting = context.awaits_majority or now_ms < writable_at_ms(context)
-    # A handoff's record may outlive the replicas: they leave the shard if our successor is drained.
+    # A slot handoff may outlive the replicas: they leave the shard if our successor is drained.
     had_replicas = context.myself.replicas or (context.myself.is_primary and context.view.handoffs)
     return is_waiting and not context.view.state_ok and bool(had_replicas)
 
@@ -83,17 +78,17 @@ def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
     """
     if not settings.seeds or len(view.nodes) > 1:
         return False
-    return not view.assigned_bits or (view.spec is None and view.assigned_bits != ALL_SLOTS)
+    return not view.assigned_bits or (not view.is_self_managing and view.assigned_bits != ALL_SLOTS)
 
 
 def _is_ok(context: Context) -> bool:
     """Whether the view allows serving. This also records the time if we are in a minority.
 
-    Early flags do not count, because the node may still restart in time. A primary that has restarted empty
-    (`refuses_psync`) serves nothing, because a replica may have its data.
+    A node that has exited counts as lost only after the node timeout, because it may restart. A primary that
+    has restarted empty (`refuses_psync`) serves nothing, because a replica may have its data.
     """
     view = context.view
-    lost = [node for node in view.failing if not node.is_early]
+    lost = [node for node in view.failing if not node.is_in_restart_grace]
     if not _reaches_majority(view, lost):
         if view.size:
             context.minority_seen_ms = context.now_ms

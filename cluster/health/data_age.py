@@ -19,8 +19,6 @@ The rule: only the time counts in which the shard had a working primary and the 
 
 Redis, Valkey and earlier versions count nothing. Their votes do not count for a replica that needs the check.
 Durable mode knows exactly who has which write, and needs none of this.
-
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -92,13 +90,13 @@ def doubt_unknown_node(context: Context, node: Node) -> None:
 
     With a layout, a node that is new to a voter may have been forgotten, together with its count.
     """
-    node.is_outdated = context.view.spec is not None and bool(context.own_vote)
+    node.is_outdated = context.view.is_self_managing and bool(context.own_vote)
 
 
 def receive_header(sender: Node, header: Header) -> None:
     """Handle the header of a ping. A node that does not count is taken to be in sync while it answers."""
-    sender.counts_absence = MessageFlag.COUNTS_ABSENCE in header.message_flags
-    sender.reports_sync = MessageFlag.RECENT in header.message_flags or not sender.counts_absence
+    sender.tracks_data_age = MessageFlag.TRACKS_DATA_AGE in header.message_flags
+    sender.reports_sync = MessageFlag.RECENT in header.message_flags or not sender.tracks_data_age
 
 
 def record_sync(context: Context) -> None:
@@ -181,7 +179,7 @@ def save(context: Context) -> None:
     me = context.myself
     is_recent = me.is_replica and context.has_shard_data and not me.is_outdated
     was_saved = view.recent_offset is not None
-    if is_recent and context.has_current_files and context.terms is None:
+    if is_recent and context.has_current_files and not context.is_durable:
         view.recent_offset = context.offset or view.recent_offset or 0
     else:
         view.recent_offset = None
@@ -207,13 +205,15 @@ def _refresh_offset(context: Context) -> None:
 def needs_check(context: Context) -> bool:
     """Whether this replica's own clock cannot show that its data is recent.
 
-    Age does not matter if the primary has restarted with no or old data (`has_resigned`), or in durable mode.
+    Age does not matter if the primary has restarted with no or old data, or in durable mode.
     """
     primary = context.myself.primary
     seen_ms = context.primary_last_seen_ms
-    if not context.settings.replica_validity_factor or (primary is not None and primary.has_resigned):
+    if not context.settings.replica_validity_factor or (
+        primary is not None and primary.has_declared_own_failure
+    ):
         return False
-    if context.terms is not None and context.terms.marker is not None:
+    if context.durable_state is not None and context.durable_state.marker is not None:
         return False
     return context.myself.is_outdated or seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
 
@@ -224,7 +224,7 @@ def reason_too_old(context: Context) -> str | None:
         return None
     if context.myself.is_outdated:
         return TOO_OLD
-    if not context.view.is_majority_where(lambda node: node.is_myself or node.counts_absence):
+    if not context.view.is_majority_where(lambda node: node.is_myself or node.tracks_data_age):
         return f"{TOO_OLD}, and too few voters can tell whether it has missed writes"
     return None
 
@@ -235,9 +235,9 @@ def reason_too_old(context: Context) -> str | None:
 def reason_to_deny(candidate: Node, header: Header) -> str | None:
     """Return the refusal for a candidate that asks us to check its data age and is outdated.
 
-    A request for votes asks for that check by setting COUNTS_ABSENCE without RECENT.
+    A request for votes asks for that check by setting TRACKS_DATA_AGE without RECENT.
     """
-    asks_for_check = header.message_flags & (MessageFlag.COUNTS_ABSENCE | MessageFlag.RECENT)
-    if asks_for_check == MessageFlag.COUNTS_ABSENCE and candidate.is_outdated:
+    asks_for_check = header.message_flags & (MessageFlag.TRACKS_DATA_AGE | MessageFlag.RECENT)
+    if asks_for_check == MessageFlag.TRACKS_DATA_AGE and candidate.is_outdated:
         return OUTDATED
     return None

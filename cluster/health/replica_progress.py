@@ -69,7 +69,7 @@ def can_serve_replicas(context: Context) -> bool:
     has_data = context.myself.slot_count or view.handoffs or view.importing
     if not (context.myself.is_primary and has_data) or view.refuses_psync:
         return False
-    if context.terms is not None and context.terms.leading is None:
+    if context.durable_state is not None and context.durable_state.leading is None:
         return False
     return view.state_ok or view.is_majority_where(lambda node: node.is_working)
 

@@ -15,11 +15,11 @@ from shoal.cluster.bus.messages import Module
 from shoal.cluster.exchange import REPEAT_MS
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import MODULE_ID, Health, MessageKind, Report
+from shoal.cluster.state.health import MODULE_ID, Health, HealthReport, MessageKind
 from shoal.cluster.state.view import Link, Node
 
 
-def of(context: Context, node: Node) -> Report | None:
+def of(context: Context, node: Node) -> HealthReport | None:
     """Return a node's current report, or None if it has sent none.
 
     A report ends when its sender connects again, because it may have restarted as another server.
@@ -38,29 +38,28 @@ def health_of(context: Context, node: Node) -> Health:
     return Health.OK if report is None else report.health
 
 
-def _own_report(context: Context) -> Report:
+def _own_report(context: Context) -> HealthReport:
     """Build this node's report.
 
-    A node may lead only with its shard's data, the cluster's users, functions and directives (see
-    `awaits_records`), and in a durable shard `cluster-durable-replicas` (see `is_follower`). `is_complete`
-    says that it has every write that it confirmed or, without durable mode, that it has synced since its
-    start.
+    `is_complete` says that it has every write that it confirmed or, without durable mode, that it has synced
+    since its start.
     """
     me = context.myself
     settings = context.settings
-    terms = context.terms
+    durable = context.durable_state
     has_link = me.is_replica and context.primary_link_up
     down_ms = context.now_ms - max(context.primary_link_lost_ms, me.created_ms)
-    return Report(
+    return HealthReport(
         settings.replica_priority if settings.single_shard else DEFAULT_PRIORITY,
         settings.replica_announced,
         has_link,
-        may_lead=context.has_shard_data and not (context.is_follower or settings.awaits_records),
-        is_complete=terms.is_complete if terms is not None else context.primary_last_seen_ms is not None,
+        may_lead=context.has_shard_data
+        and not (context.lacks_durable_directive or settings.awaits_shared_state),
+        is_complete=durable.is_complete if durable is not None else context.primary_last_seen_ms is not None,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,
         health=context.health,
-        members=terms.marker.members if terms is not None and terms.marker is not None else (),
+        members=durable.marker.members if durable is not None and durable.marker is not None else (),
     )
 
 
@@ -79,7 +78,7 @@ def announce(context: Context) -> None:
     report = _own_report(context)
     context.reports = {node: heard for node, heard in context.reports.items() if node in view.nodes}
     for node in view.others():
-        if view.size <= 1 or view.spec or node.is_in_shard_of(view.myself):
+        if view.size <= 1 or view.is_self_managing or node.is_in_shard_of(view.myself):
             change_key = report._replace(link_down_ms=0), node.inbound_link
             exchange.send_status(context, node, MODULE_ID, report, every_ms=REPEAT_MS, change_key=change_key)
 
@@ -103,7 +102,7 @@ def receive(context: Context, sender: Node, payload: bytes, link: Link) -> None:
     """Store a report, unless it is malformed or has arrived on a superseded link."""
     if link.id == sender.inbound_link:
         with suppress(ValueError):
-            context.reports[sender.id] = Report.decode(payload), link.id
+            context.reports[sender.id] = HealthReport.decode(payload), link.id
 
 
 def message_about(context: Context, kind: MessageKind, node: Node) -> Module:

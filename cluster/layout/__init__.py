@@ -1,8 +1,8 @@
 """A self-managing cluster: nodes with `cluster-seeds` and `cluster-layout` form, heal and resize it.
 
-Every node runs a controller that reconciles the cluster with its spec. Start with controller.py.
+Every node runs a controller that reconciles the cluster with its desired state. Start with controller.py.
 
-- Desired state: specs.py replicates the layout.
+- Desired state: desired_states.py replicates the layout.
 - Observe: health.py judges nodes, statuses.py exchanges reports, and observer.py builds an inventory.
 - Plan: `planning` turns the inventory into the next step. recovery.py plans the steps that lose data.
 - Apply: executor.py takes a step, once detach.py has made it safe to remove a replica.

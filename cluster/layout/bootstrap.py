@@ -11,7 +11,8 @@ The rule uses ballots and promises as Paxos does, but requires unanimity:
   it has promised a greater ballot. When all candidates have promised, the proposer *commits* it by saving it.
 - A node that sees the commit *installs* the plan, if that is still its latest promise. It saves the whole
   cluster at once. The others, and the proposer, do so when they meet a node that has.
-- A new plan also needs a promise from each node that could have been the first to install an earlier one.
+- A new plan also needs a promise from each node that could have been the first to install an earlier one:
+  its *starters*, which are all its nodes but the proposer, unless that is alone.
 Why it holds: if two plans share a candidate, it shows the earlier plan to the later proposer. A node that
 has installed it is not empty, so the later plan fails. A node that promises the later one will not begin.
 Why it ends: the proposer is never the first, so the rest can start again without it. A plan that one of its
@@ -19,9 +20,7 @@ nodes does not hold was never committed, so they can also start again without an
 
 docs/internals/layout.md has the limits of this argument.
 
-A *hello* is the message in which a node describes itself to those behind `cluster-seeds`. It carries the
-proposals and promises, and a *spec* (a cluster's ID and size) if its sender is in a cluster or joins one. A
-plan's *starters* may be the first to install it: all its nodes but the proposer, unless that is alone.
+Proposals and promises travel in the hellos with which the nodes poll their seeds.
 """
 
 from __future__ import annotations
@@ -110,7 +109,7 @@ def advance(context: LayoutContext) -> set[Seed]:
 
     latest = own.hello.promises.latest
     must_announce_commit = latest is not None and latest.proposer == me.id
-    sees_cluster = any(peer.hello.spec is not None for peer in candidates.values())
+    sees_cluster = any(peer.hello.desired_state is not None for peer in candidates.values())
     if proposer is not own and not must_announce_commit and not sees_cluster:
         # Polling the proposer is enough to remain one of its candidates.
         return {min(address for address, peer in peers.items() if peer is proposer)}

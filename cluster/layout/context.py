@@ -1,8 +1,4 @@
-"""The layout's state in memory. None of it survives a restart, and no other protocol reads it.
-
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
-A *hello* is the message in which a node describes itself to those behind `cluster-seeds`.
-"""
+"""The layout's state in memory. None of it survives a restart, and no other protocol reads it."""
 
 from __future__ import annotations
 
@@ -107,4 +103,4 @@ class LayoutContext(FailoverContext):
         self.is_new_member = len(view.nodes) == 1
         """Whether this node has yet to be ready in its cluster (see readiness.py)."""
         self.pending_layout: Layout | None = None
-        """The changed `cluster-layout` with which this member has restarted, until it is in the spec."""
+        """The changed `cluster-layout` with which this member has restarted, until it is in force."""

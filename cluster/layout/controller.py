@@ -1,4 +1,4 @@
-"""The reconcile loop, which moves the cluster towards its spec one step at a time.
+"""The reconcile loop, which moves the cluster towards its desired state one step at a time.
 
 Every node runs the loop in each sweep, which is a tick that examines all nodes:
 
@@ -7,10 +7,6 @@ Every node runs the loop in each sweep, which is a tick that examines all nodes:
 3. Apply: take the step, if it names this node as its actor (executor.py).
 
 The loop is level-triggered. No plan is saved, so after a crash or a failover it goes on from what it sees.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. An *obstacle* is
-the reason why some work has to wait, as a text for the operator.
 """
 
 from __future__ import annotations
@@ -32,10 +28,10 @@ from shoal.cluster.layout.planning.steps import Action, LayoutPlan, Step
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import AdminError
+from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.spec import Spec
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 DEBOUNCE_MS = 200
 """How long a step must stay the next one. By then, news of another node's step has usually arrived."""
@@ -48,19 +44,18 @@ REPORT_AFTER_MS = 2000
 def reconcile(context: LayoutContext) -> None:
     """Run one round of observe, plan and apply."""
     view = context.view
-    # `awaiting_failover`: we have restarted with no or old data, and stay passive until a replica takes over.
-    if view.spec is None or discovery.is_alone(view) or view.awaiting_failover:
+    if view.desired_state is None or discovery.is_alone(view) or view.feigns_failure:
         context.controller.plan = LayoutPlan()
         context.controller.last_observed = None
         return
     rejoin.advance(context)
 
-    known = _exchange_statuses(context, view.spec)
+    known = _exchange_statuses(context, view.desired_state)
     if view.is_leaving and _is_decommissioned(context):
         context.emit(LeaveCluster())
         return
 
-    _store_plan(context, _plan(context, view.spec, known))
+    _store_plan(context, _plan(context, view.desired_state, known))
     eviction_warning.advance(context)
     _report_lasting_obstacle(context)
 
@@ -76,7 +71,7 @@ def has_work(context: LayoutContext) -> bool:
 
 def set_leaving(context: LayoutContext, *, is_leaving: bool) -> None:
     """Handle CLUSTER LEAVE: mark this node for decommissioning, or cancel that."""
-    if context.view.spec is None or not context.settings.keeps_layout:
+    if not context.view.is_self_managing or not context.settings.runs_layout_controller:
         raise AdminError("CLUSTER LEAVE needs a member of a cluster with cluster-layout")
     context.view.is_leaving = is_leaving
     context.persist(fsync=True)
@@ -86,9 +81,9 @@ def set_leaving(context: LayoutContext, *, is_leaving: bool) -> None:
 # Observe
 
 
-def _exchange_statuses(context: LayoutContext, spec: Spec) -> Statuses:
+def _exchange_statuses(context: LayoutContext, desired: DesiredState) -> Statuses:
     """Publish this node's status, and return it with the current statuses of its peers."""
-    own = statuses.own(context)._replace(consent=recovery.consent(context, spec))
+    own = statuses.own(context)._replace(consent=recovery.consent(context, desired))
     statuses.announce(context, own)
     return statuses.collect(context, own)
 
@@ -105,16 +100,16 @@ def _is_decommissioned(context: LayoutContext) -> bool:
 # Plan
 
 
-def _plan(context: LayoutContext, spec: Spec, known: Statuses) -> LayoutPlan:
+def _plan(context: LayoutContext, desired: DesiredState, known: Statuses) -> LayoutPlan:
     """Compute the plan. Only disaster recovery can act without a quorum."""
     state = context.controller
     previous = state.last_observed
     state.last_observed = None
-    if step := recovery.next_step(context, spec, known):
-        return planner.unless_paused(observer.observe(context, spec, known), step)
+    if step := recovery.next_step(context, desired, known):
+        return planner.unless_paused(observer.observe(context, desired, known), step)
     if obstacle := _why_no_quorum(context, known):
         return LayoutPlan(obstacle=obstacle)
-    observed = observer.observe(context, spec, known)
+    observed = observer.observe(context, desired, known)
     state.last_observed = observed
     if observed == previous:
         return state.plan
@@ -122,9 +117,9 @@ def _plan(context: LayoutContext, spec: Spec, known: Statuses) -> LayoutPlan:
 
 
 def _why_no_quorum(context: LayoutContext, known: Statuses) -> str:
-    """Explain why this node lacks a quorum of the voters or of the record's keepers. Empty if it has both."""
+    """Explain why this node lacks a quorum of the voters or for the fencing table. Empty if it has both."""
     if context.view.is_majority_where(lambda node: node in known):
-        return keepers.why_no_majority(context.view)
+        return fencing.why_no_majority(context.view)
     if rejoin.is_forgotten(context):
         reason = rejoin.why_still_out(context)
     else:
@@ -175,4 +170,4 @@ def _is_actor(context: LayoutContext, step: Step) -> bool:
     me = context.myself
     if step.actor:
         return step.actor == me.id
-    return context.settings.keeps_layout and step.other not in (me.id, me.shard_primary.id)
+    return context.settings.runs_layout_controller and step.other not in (me.id, me.shard_primary.id)

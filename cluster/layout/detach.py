@@ -30,8 +30,8 @@ def advance(context: LayoutContext, node_id: str) -> None:
             gossip.send_ping(context, node)  # the reply has its offset
     can_detach = not lagging and node_id != context.myself.id
     context.controller.detached = node_id if can_detach else ""
-    if context.terms is not None:
-        context.terms.detached = context.controller.detached
+    if context.durable_state is not None:
+        context.durable_state.detached = context.controller.detached
 
 
 def _lagging_replicas(context: LayoutContext, besides: str) -> list[Node]:
@@ -48,7 +48,7 @@ def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
     """Whether no shard counts on the node's copy any more, so that the step may remove it."""
     if node_id == context.myself.id and _is_durable_member(context):
         return False
-    return not any(node_id in status.keeps for status in known.values())
+    return not any(node_id in status.attached_replicas for status in known.values())
 
 
 def _is_durable_member(context: LayoutContext) -> bool:
@@ -56,6 +56,6 @@ def _is_durable_member(context: LayoutContext) -> bool:
     if health.is_failed_new_shard(context):
         return False
     me = context.myself
-    marker = context.terms.marker if context.terms else None
+    marker = context.durable_state.marker if context.durable_state else None
     has_data = bool(me.shard_primary.slot_count or context.view.handoffs or context.view.importing)
     return has_data and marker is not None and me.id in marker.ids

@@ -5,7 +5,6 @@ sends no MEET there, which could merge two clusters. It opens a link that carrie
 a hello in reply to each. bootstrap.py and join.py choose the addresses to poll, and act on the replies.
 
 A *hello* is a node's description of itself: whether it is in a cluster, and its part in a bootstrap.
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ def phase(context: LayoutContext) -> Phase:
     """Return how far this node is on its way into a cluster."""
     if why_excluded(context):
         return Phase.EXCLUDED
-    if context.view.spec is None:
+    if not context.view.is_self_managing:
         return Phase.EMPTY
     return Phase.JOINING if is_alone(context.view) else Phase.MEMBER
 
@@ -56,9 +55,9 @@ def why_excluded(context: LayoutContext) -> str:
     view = context.view
     settings = context.settings
     if not is_alone(view):
-        if view.spec is None:
+        if not view.is_self_managing:
             return "it is in a cluster that has no cluster-layout"
-        return "" if settings.seeds or settings.keeps_layout else "it lacks cluster-seeds"
+        return "" if settings.seeds or settings.runs_layout_controller else "it lacks cluster-seeds"
     if not settings.seeds:
         return "it lacks cluster-seeds"
     if view.was_reset:
@@ -71,7 +70,7 @@ def own_hello(context: LayoutContext) -> Hello:
     shares_addresses = own_phase is Phase.EMPTY and not unresolved(context)
     return Hello(
         phase=own_phase,
-        spec=context.view.spec,
+        desired_state=context.view.desired_state,
         layout=context.settings.layout,
         zone=context.myself.zone,
         is_witness=context.settings.witness,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster.effects import ExportSlots, Level
 from shoal.cluster.events import ExportEnded
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.layout import recovery, specs
+from shoal.cluster.layout import desired_states, recovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.steps import Action, Step
 from shoal.cluster.membership import gossip
@@ -51,11 +51,11 @@ def _apply(context: LayoutContext, step: Step) -> None:
         case Action.FORGET:
             gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
         case Action.MIGRATE:
-            specs.count_as_new(context, step.new_shard)
+            desired_states.count_as_new(context, step.new_shard)
             context.controller.is_exporting = True
             context.emit(ExportSlots(step.slots, other.id))
         case Action.FINISH:
-            specs.finish_resharding(context)
+            desired_states.finish_resharding(context)
         case Action.TAKE_OVER:
             election.take_over(context, other)
         case Action.FORGET_FAILED:

@@ -4,9 +4,6 @@
 - *stalled*: it is a replica whose replication makes no progress.
 - *broken*: it has a disk fault, is stuck in a script or is cut off on the client ports.
 - *has a copy*: it is an in-sync replica, and counts towards its shard's redundancy.
-
-A *witness* votes, but holds no data. The *shared state* is the users, functions and directives that all nodes
-have alike.
 """
 
 from __future__ import annotations
@@ -16,7 +13,7 @@ from shoal.cluster.health import cluster_state, replica_progress, reports
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.view import ClusterView, Node
 
@@ -61,7 +58,7 @@ def why_ineligible(context: LayoutContext) -> str:
     """Explain why this node cannot take part in a step, worded to follow its ID. Empty if it can."""
     if context.myself.is_witness:
         return "is a witness"
-    if not context.settings.keeps_layout:
+    if not context.settings.runs_layout_controller:
         return "lacks cluster-layout"
     if context.health is Health.CUT_OFF:
         return "cannot work with the other nodes on the client ports"
@@ -71,7 +68,7 @@ def why_ineligible(context: LayoutContext) -> str:
         return "is loading, paused or in a long script"
     if awaited := empty_restart.awaited_replicas(context):
         return f"has restarted empty, and waits for its replica {awaited[0].id}. {IF_GONE}"
-    if context.settings.awaits_records:
+    if context.settings.awaits_shared_state:
         return "has yet to catch up with the shared state"
     if cluster_state.may_be_replaced(context, context.now_ms):
         return "may have been replaced"
@@ -83,4 +80,4 @@ def has_copy(context: Context) -> bool:
     is_in_sync = context.myself.is_replica and context.has_shard_data and context.is_in_sync
     if not is_in_sync or context.health.is_broken:
         return False
-    return context.terms is None or context.terms.is_complete
+    return context.durable_state is None or context.durable_state.is_complete

@@ -1,7 +1,4 @@
-"""The hello: the message with which nodes introduce themselves during discovery (see discovery.py).
-
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas.
-"""
+"""The hello: the message with which nodes introduce themselves during discovery (see discovery.py)."""
 
 from __future__ import annotations
 
@@ -17,8 +14,8 @@ from shoal.cluster.state.bootstrap_plans import (
     parse_port,
     parse_promises,
 )
+from shoal.cluster.state.desired_state import DesiredState, format_layout, parse_desired_state, parse_layout
 from shoal.cluster.state.names import bus_address
-from shoal.cluster.state.spec import Spec, format_layout, parse_layout, parse_spec
 
 MAX_NOTE_LENGTH = 400
 _UNRESOLVED = "?"
@@ -30,9 +27,9 @@ class Phase(StrEnum):
     EMPTY = "empty"
     """The node has never been a member, and has no data to lose."""
     JOINING = "joining"
-    """The node has saved a cluster's spec, and knows none of the members yet."""
+    """The node has saved a cluster's desired state, and knows none of the members yet."""
     MEMBER = "member"
-    """The node has a spec, and either peers or slots."""
+    """The node has a desired state, and either peers or slots."""
     EXCLUDED = "aside"
     """The node neither bootstraps nor joins a cluster, and admits no other node."""
 
@@ -41,8 +38,8 @@ class Hello(NamedTuple):
     """A node's description of itself, in a request or a reply. The wire format is one line for each field."""
 
     phase: Phase
-    spec: Spec | None
-    """The spec of the cluster that the sender is in, or is joining."""
+    desired_state: DesiredState | None
+    """The desired state of the cluster that the sender is in, or is joining."""
     layout: Layout | None
     """The sender's own `cluster-layout` directive."""
     zone: str
@@ -64,7 +61,7 @@ class Hello(NamedTuple):
         addresses = " ".join(f"{ip}/{port}" for ip, port in sorted(self.addresses or ()))
         lines = (
             self.phase,
-            self.spec or "",
+            self.desired_state or "",
             format_layout(self.layout) if self.layout else "",
             self.zone,
             int(self.is_witness),
@@ -80,12 +77,12 @@ class Hello(NamedTuple):
     def decode(cls, payload: bytes) -> Hello:
         """Parse a hello, ignoring lines that later versions may add. Raises ValueError."""
         lines = payload.decode("ascii").split("\n")
-        phase, spec, layout, zone, is_witness, addresses, promises, proposal, note, *optional = lines
+        phase, desired, layout, zone, is_witness, addresses, promises, proposal, note, *optional = lines
         if not note.isprintable():
             raise ValueError("a note has control characters")
         return cls(
             phase=Phase(phase),
-            spec=parse_spec(spec) if spec else None,
+            desired_state=parse_desired_state(desired) if desired else None,
             layout=parse_layout(layout) if layout else None,
             zone=zone,
             is_witness=is_witness == "1",

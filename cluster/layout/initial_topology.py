@@ -16,9 +16,9 @@ from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, BootstrapPlan, Endpoint
 from shoal.cluster.state.context import Announcement, Context
+from shoal.cluster.state.desired_state import DesiredState
+from shoal.cluster.state.fencing_table import FencingTable
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.record import Record
-from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
 from shoal.cluster.state.voter_list import VoterList
 
@@ -58,15 +58,14 @@ def install(context: LayoutContext, plan: BootstrapPlan) -> None:
     """Create the planned cluster in our view, with one save. From here on, a missing node has failed.
 
     With fewer than three shards, the primaries have no majority after a failure. So all nodes vote, if there
-    are at least three. The voters are also the first *keepers*, which save the record that fences stale
-    nodes.
+    are at least three. The voters are also the first acceptors of the fencing table.
     """
     view = context.view
     shard_count = plan.layout.shards
-    assert view.spec is None, "a node that has chosen a cluster bootstraps no other"
+    assert not view.is_self_managing, "a node that has chosen a cluster bootstraps no other"
     assert context.myself.id in plan.ids, "the other candidates join as spares"
     context.persist(fsync=True)  # first, so that the effects below wait for the save
-    view.spec = Spec(plan.ballot, plan.cluster_id, plan.layout)
+    view.desired_state = DesiredState(plan.ballot, plan.cluster_id, plan.layout)
     view.promises = NO_PROMISES
     view.current_epoch = max(view.current_epoch, shard_count)
     all_nodes_vote = shard_count < MIN_VOTERS <= len(plan.nodes)
@@ -76,7 +75,9 @@ def install(context: LayoutContext, plan: BootstrapPlan) -> None:
     for number, (endpoints, slots) in enumerate(zip(plan.shards, even_ranges(shard_count), strict=True)):
         shard_id = f"{plan.cluster_id[:36]}{number:04x}"
         _install_shard(context, shard_id, endpoints, ranges_to_bits([slots]), epoch=number + 1)
-    view.record = Record(ballot=plan.ballot, keepers=VoterList(plan.ballot, 0, (view.voter_ids,)))
+    view.fencing_table = FencingTable(
+        ballot=plan.ballot, acceptors=VoterList(plan.ballot, 0, (view.voter_ids,))
+    )
     context.awaits_majority = bool(context.myself.replicas)  # we may be so late that one has replaced us
     context.log(Level.NOTICE, f"Bootstrapped cluster {plan.cluster_id} with cluster-layout {plan.layout}.")
     context.record_own(Kind.MEMBER, f"took part in the bootstrap of cluster {plan.cluster_id}")

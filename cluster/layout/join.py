@@ -4,16 +4,13 @@ How it arises: a node starts without files, or all nodes restart with new addres
 resolve to nodes of another cluster, and to nodes that were removed from this one.
 Why it matters: a node that meets two clusters merges them, and one of them loses its slots and its data.
 The rule:
-- An empty node saves the spec of the first member that it sees. From then on it joins only that cluster.
+- An empty node saves the desired state of the first member that it sees. From then on it joins only that
+  cluster.
 - A member admits a node that shows its own cluster's ID and has no peers. The node adds that member when the
-  member's first spec notice arrives. Gossip does the rest. For a forgotten node, see rejoin.py.
+  member's first layout notice arrives. Gossip does the rest. For a forgotten node, see rejoin.py.
 - While a peer is unreachable, a member polls the seeds. It takes addresses only from nodes that it knows.
   Its hellos also tell empty nodes that a cluster exists.
 - A member closes a link on which an unknown node shows another cluster's ID. So even MEET merges nothing.
-
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. Members send it
-in *spec notices*. A *hello* is the message in which a node describes itself to those behind `cluster-seeds`.
-A *spare* is an empty node that waits for a place in a shard.
 """
 
 from __future__ import annotations
@@ -22,15 +19,23 @@ from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.health import data_age
-from shoal.cluster.layout import bootstrap, discovery, health, initial_topology, recovery, rejoin, specs
+from shoal.cluster.layout import (
+    bootstrap,
+    desired_states,
+    discovery,
+    health,
+    initial_topology,
+    recovery,
+    rejoin,
+)
 from shoal.cluster.layout.context import ControllerState, LayoutContext
+from shoal.cluster.layout.desired_states import UNKNOWN_NODE, LayoutNotice
 from shoal.cluster.layout.hello import Hello, Peer, Phase
-from shoal.cluster.layout.specs import UNKNOWN_NODE, SpecNotice
 from shoal.cluster.membership import gossip, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Endpoint
-from shoal.cluster.state.record import NO_RECORD
-from shoal.cluster.state.spec import Spec
+from shoal.cluster.state.desired_state import DesiredState
+from shoal.cluster.state.fencing_table import EMPTY_TABLE
 from shoal.cluster.state.view import ClusterView, Link
 from shoal.cluster.voters.context import Reconfiguration
 
@@ -59,9 +64,15 @@ def advance(context: LayoutContext) -> None:
         context.discovery.proposal = None
         context.discovery.obstacle = _why_not_member(context, phase)
         to_poll = _unidentified_addresses(context) if needs_seeds(context) else set()
-    if phase is Phase.JOINING and view.spec and recovery.is_join_orphaned(context, view.spec):
-        context.log(Level.WARNING, f"cluster-allow-data-loss: cluster {view.spec.cluster_id} is gone.")
-        view.spec = None
+    if (
+        phase is Phase.JOINING
+        and view.desired_state
+        and recovery.is_join_orphaned(context, view.desired_state)
+    ):
+        context.log(
+            Level.WARNING, f"cluster-allow-data-loss: cluster {view.desired_state.cluster_id} is gone."
+        )
+        view.desired_state = None
         context.persist(fsync=True)
     discovery.poll(context, to_poll)
     _log_obstacle(context)
@@ -72,8 +83,8 @@ def advance(context: LayoutContext) -> None:
 
 def _why_not_member(context: LayoutContext, phase: Phase) -> str:
     """Explain why a node that cannot bootstrap is in no cluster. Empty if it is in one, or has no seeds."""
-    if phase is Phase.JOINING and context.view.spec is not None:
-        return f"it waits for a member of cluster {context.view.spec.cluster_id}"
+    if phase is Phase.JOINING and context.view.desired_state is not None:
+        return f"it waits for a member of cluster {context.view.desired_state.cluster_id}"
     if context.settings.seeds and discovery.is_alone(context.view):
         return discovery.why_excluded(context)
     return ""
@@ -107,13 +118,13 @@ def reset(context: LayoutContext, *, hard: bool) -> None:
     view = context.view
     if context.settings.seeds and (view.is_leaving or not hard):
         view.was_reset = True
-    view.spec = None
+    view.desired_state = None
     view.promises = NO_PROMISES
     view.is_leaving = False
-    view.record = NO_RECORD
+    view.fencing_table = EMPTY_TABLE
     context.discovery.proposal = None
     context.controller = ControllerState()
-    context.keeper_change = Reconfiguration()
+    context.acceptor_change = Reconfiguration()
 
 
 # Hellos
@@ -151,7 +162,7 @@ def _on_discovered(context: LayoutContext, peer: Peer, header: Header) -> None:
             links.set_address(context, known, endpoint.ip, endpoint.port, endpoint.bus_port, header)
     elif phase is Phase.EMPTY:
         _bootstrap_or_join(context, peer)
-    elif phase is Phase.MEMBER and _is_our_cluster(view, hello.spec):
+    elif phase is Phase.MEMBER and _is_our_cluster(view, hello.desired_state):
         if hello.phase is Phase.JOINING:
             _admit(context, endpoint)
         elif all(node.has_timed_out for node in view.others()) and not view.state_ok:
@@ -161,21 +172,25 @@ def _on_discovered(context: LayoutContext, peer: Peer, header: Header) -> None:
 
 def _bootstrap_or_join(context: LayoutContext, peer: Peer) -> None:
     """On an empty node: take part in the peer's bootstrap, or start to join its cluster as a spare."""
-    spec = peer.hello.spec
-    if spec is None:
+    desired = peer.hello.desired_state
+    if desired is None:
         bootstrap.receive(context, peer)
         return
-    has_installed = bootstrap.install_promised(context, spec.cluster_id)
+    has_installed = bootstrap.install_promised(context, desired.cluster_id)
     if not has_installed and peer.hello.phase is Phase.MEMBER:
-        context.view.spec = spec
+        context.view.desired_state = desired
         context.view.promises = NO_PROMISES
         context.discovery.proposal = None
         context.persist(fsync=True)
-        context.log(Level.NOTICE, f"Joining cluster {spec.cluster_id} as a spare.")
+        context.log(Level.NOTICE, f"Joining cluster {desired.cluster_id} as a spare.")
 
 
-def _is_our_cluster(view: ClusterView, spec: Spec | None) -> bool:
-    return view.spec is not None and spec is not None and spec.cluster_id == view.spec.cluster_id
+def _is_our_cluster(view: ClusterView, desired: DesiredState | None) -> bool:
+    return (
+        view.desired_state is not None
+        and desired is not None
+        and desired.cluster_id == view.desired_state.cluster_id
+    )
 
 
 def _admit(context: LayoutContext, endpoint: Endpoint) -> None:
@@ -193,18 +208,18 @@ def _admit(context: LayoutContext, endpoint: Endpoint) -> None:
     context.log(Level.NOTICE, f"Node {endpoint.id} at {endpoint.ip}:{endpoint.port} joins the cluster.")
 
 
-# Spec notices
+# Layout notices
 
 
 def receive_notice(
     context: LayoutContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
-    """Handle a member's spec notice, which may first add its sender to our view.
+    """Handle a member's layout notice, which may first add its sender to our view.
 
     It is the first packet on a member's link. So a bootstrapping node installs its plan before any ping.
     """
     try:
-        notice = SpecNotice.decode(message.payload)
+        notice = LayoutNotice.decode(message.payload)
     except ValueError:
         return
     if header.sender not in context.view.nodes:
@@ -213,18 +228,18 @@ def receive_notice(
     if sender is not None and not sender.is_myself:
         if message.kind == UNKNOWN_NODE:
             rejoin.on_rejected(context, sender, notice.shard)
-        specs.receive(context, sender, notice, message.kind, link)
+        desired_states.receive(context, sender, notice, message.kind, link)
 
 
 def _on_unknown_sender(
-    context: LayoutContext, notice: SpecNotice, kind: int, header: Header, link: Link, peer_ip: str
+    context: LayoutContext, notice: LayoutNotice, kind: int, header: Header, link: Link, peer_ip: str
 ) -> None:
     """Complete our own bootstrap or join, admit or reject a forgotten node, or disconnect another cluster."""
     phase = discovery.phase(context)
-    is_our_cluster = _is_our_cluster(context.view, notice.spec)
+    is_our_cluster = _is_our_cluster(context.view, notice.desired_state)
     is_for_us = is_our_cluster and notice.receiver == context.myself.id
     if phase is Phase.EMPTY:
-        bootstrap.install_promised(context, notice.spec.cluster_id)
+        bootstrap.install_promised(context, notice.desired_state.cluster_id)
     elif phase is Phase.JOINING and is_for_us:
         initial_topology.add_node(context, discovery.endpoint_of(header, peer_ip))
     elif phase is Phase.MEMBER and is_for_us:
@@ -232,5 +247,5 @@ def _on_unknown_sender(
             _admit(context, discovery.endpoint_of(header, peer_ip))
         elif kind != UNKNOWN_NODE:
             rejoin.reject(context, header, link)
-    elif context.view.spec is not None and not is_our_cluster:
+    elif context.view.is_self_managing and not is_our_cluster:
         links.close_link(context, link.id)

@@ -1,9 +1,4 @@
-"""Builds the planner's inventory from this node's view and from the statuses of its peers.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-A node is *lost* if it has timed out, and is marked FAIL or has no address. It is *displaced* if a new node
-also has its hostname or address. A *leaving* node was sent CLUSTER LEAVE.
-"""
+"""Builds the planner's inventory from this node's view and from the statuses of its peers."""
 
 from __future__ import annotations
 
@@ -14,28 +9,28 @@ from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.quorum import MIN_VOTERS
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.spec import Spec
+from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 
-def observe(context: Context, spec: Spec, known: Statuses) -> Inventory:
+def observe(context: Context, desired: DesiredState, known: Statuses) -> Inventory:
     """Take an immutable snapshot of the cluster. It is sorted by ID, so that all nodes break ties alike."""
     view = context.view
     nodes = sorted((node for node in view.nodes.values() if not node.handshake), key=lambda node: node.id)
     return Inventory(
-        layout=Layout(spec.layout.shards, desired_replicas(context, spec)),
+        layout=Layout(desired.layout.shards, desired_replicas(context, desired)),
         groups=_groups(view, nodes, known),
-        former_shards=spec.former_shards,
+        former_shards=desired.former_shards,
         durable_replicas=context.settings.durable_replicas,
-        has_record=keepers.is_in_force(view),
+        has_fencing=fencing.is_in_force(view),
         allows_data_loss=context.settings.allows_data_loss,
     )
 
 
-def desired_replicas(context: Context, spec: Spec) -> int:
-    """Return how many replicas each shard should have. Durable mode may need more than the spec says."""
-    return max(spec.layout.replicas, context.settings.durable_replicas)
+def desired_replicas(context: Context, desired: DesiredState) -> int:
+    """Return how many replicas each shard should have. Durable mode may need more than the layout has."""
+    return max(desired.layout.replicas, context.settings.durable_replicas)
 
 
 def _groups(view: ClusterView, nodes: Sequence[Node], known: Statuses) -> tuple[Group, ...]:
@@ -71,28 +66,28 @@ def _member(view: ClusterView, node: Node, primary: Node, known: Statuses) -> Me
         NO_STATUS,
         is_lost=node.is_lost,
         is_needed_for_quorum=_quorum_needs_absent_node(view, node, known),
-        is_displaced=node.is_lost and view.is_displaced(node),
+        is_address_reused=node.is_lost and view.is_address_reused(node),
         is_stalled=is_stalled,
     )
 
 
 def _quorum_needs_leaving_node(view: ClusterView, leaving: Node, known: Statuses) -> bool:
-    """Whether the other nodes are no quorum, or a reconfiguration is about to drop this keeper anyway."""
+    """Whether the other nodes are no quorum, or a reconfiguration is about to drop this acceptor anyway."""
 
     def remains(node: Node) -> bool:
         return node in known and node is not leaving
 
-    keeper_ids = view.record.keepers.ids
-    awaits_reconfiguration = leaving.id in keeper_ids and len(keeper_ids) > MIN_VOTERS
-    others_have_quorum = view.is_majority_where(remains) and keepers.is_majority_where(view, remains)
+    acceptor_ids = view.fencing_table.acceptors.ids
+    awaits_reconfiguration = leaving.id in acceptor_ids and len(acceptor_ids) > MIN_VOTERS
+    others_have_quorum = view.is_majority_where(remains) and fencing.is_majority_where(view, remains)
     return awaits_reconfiguration or not others_have_quorum
 
 
 def _quorum_needs_absent_node(view: ClusterView, absent: Node, known: Statuses) -> bool:
-    """Whether a node without a status must not be forgotten, as a voter or as a keeper of the record.
+    """Whether a node without a status must stay, as a voter or as an acceptor of the fencing table.
 
     A lost voter stays while only two nodes answer: its return would let them survive the next failure.
     """
     if view.votes(absent):
         return len(known) < MIN_VOTERS
-    return absent.id in view.record.keepers.ids
+    return absent.id in view.fencing_table.acceptors.ids

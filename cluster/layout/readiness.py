@@ -9,10 +9,6 @@ The rule:
 Why it ends: no step of the layout depends on readiness. If only more nodes could help, a new replica is
 ready, because their start may wait for that. Once it has been ready, it no longer waits for other nodes.
 So a failure never makes the nodes that serve unready.
-
-The *layout* is the desired number of shards and replicas. A *spare* is an empty node without a place in it.
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-In durable mode, a *marker* in the replication stream lists the nodes that count for the shard's quorums.
 """
 
 from __future__ import annotations
@@ -22,7 +18,7 @@ from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.inventory import NO_OWNER
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.voters import keepers, selection
+from shoal.cluster.voters import fencing, selection
 
 
 def advance(context: LayoutContext) -> None:
@@ -43,14 +39,14 @@ def why_not_ready(context: LayoutContext) -> str:
     me = context.myself
     if me.owns_slots or discovery.is_alone(view):
         return ""
-    if view.spec is None:
+    if view.desired_state is None:
         # Without a layout, we wait only until the lost nodes whose place we took are forgotten.
         return _describe_absent(view.replaces)
     is_spare = not (me.shard_primary.owns_slots or me.is_witness)
     if not (is_spare or context.is_new_member):
         return ""
     known = statuses.collect(context, statuses.own(context))
-    replicas = observer.desired_replicas(context, view.spec)
+    replicas = observer.desired_replicas(context, view.desired_state)
     if not is_spare and _needs_more_nodes(context, replicas, known):
         return ""
     if reason := _why_under_replicated(context, replicas, known):
@@ -84,15 +80,15 @@ def _why_quorums_unsettled(context: LayoutContext, known: Statuses) -> str:
     """
     view = context.view
     me = context.myself
-    attached = {node_id for status in known.values() for node_id in status.keeps.split()}
-    counted = view.record.keepers.ids | view.voter_ids | attached
+    attached = {node_id for status in known.values() for node_id in status.attached_replicas.split()}
+    counted = view.fencing_table.acceptors.ids | view.voter_ids | attached
     if absent := counted - {node.id for node in health.working_nodes(view)}:
         return _describe_absent(absent)
     lacks_vote = me.id in selection.wanted_group(context) and not view.votes(me)
-    keepers_lag = keepers.is_in_force(view) and view.record.keepers.groups != (view.voter_ids,)
-    if lacks_vote or keepers_lag or view.voters.is_joint:
+    acceptors_lag = fencing.is_in_force(view) and view.fencing_table.acceptors.groups != (view.voter_ids,)
+    if lacks_vote or acceptors_lag or view.voters.is_joint:
         return "the voters are changing"
-    marker = context.terms.marker if context.terms and me.shard_primary.owns_slots else None
+    marker = context.durable_state.marker if context.durable_state and me.shard_primary.owns_slots else None
     if marker is not None and not all(me.id in members.ids for members in marker.members):
         return "its copy does not count in durable mode yet"
     return ""

@@ -11,10 +11,6 @@ The rule: recovery needs the same evidence as a bootstrap. A node *consents* if
 Once all working members consent, and name the same members, they do what an operator would. Replicas of
 absent primaries take over, the absent nodes are forgotten, and spares claim the unassigned slots.
 Why it ends: each step leaves fewer such replicas, absent nodes or such slots. The planner does the rest.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-A *working* node is connected, and neither PFAIL nor FAIL. A *spare* is an empty node that waits for a place
-in a shard. The *shared state* is the users, functions and directives that all nodes have alike.
 """
 
 from __future__ import annotations
@@ -36,10 +32,10 @@ from shoal.cluster.membership import gossip
 from shoal.cluster.settings import Seed
 from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
+from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 # Observe
 
@@ -47,12 +43,12 @@ from shoal.cluster.voters import keepers
 def is_wanted(context: LayoutContext) -> bool:
     """Whether this node allows data loss, and the working nodes lack a quorum or cannot serve all slots."""
     view = context.view
-    if not context.settings.allows_data_loss or view.spec is None:
+    if not context.settings.allows_data_loss or not view.is_self_managing:
         return False
     has_voters = view.is_majority_where(lambda node: node.is_working)
-    has_keepers = keepers.is_majority_where(view, lambda node: node.is_working)
+    has_acceptors = fencing.is_majority_where(view, lambda node: node.is_working)
     has_all_slots = sum(node.slot_bits for node in health.working_nodes(view)) == ALL_SLOTS
-    return not (has_voters and has_keepers and has_all_slots) or _has_blocked_shard(context)
+    return not (has_voters and has_acceptors and has_all_slots) or _has_blocked_shard(context)
 
 
 def _has_blocked_shard(context: LayoutContext) -> bool:
@@ -61,7 +57,7 @@ def _has_blocked_shard(context: LayoutContext) -> bool:
     return statuses.awaits_lost_node(context) or any(peer and peer.awaits_lost_node for peer in peers)
 
 
-def consent(context: LayoutContext, spec: Spec) -> str:
+def consent(context: LayoutContext, desired: DesiredState) -> str:
     """Return a digest of the working members if this node would abandon all others, else an empty string."""
     if not is_wanted(context) or context.health is not Health.OK:
         return ""
@@ -69,7 +65,7 @@ def consent(context: LayoutContext, spec: Spec) -> str:
     working_ids = {node.id for node in working}
     listed_ids = _ids_behind_seeds(context, working)
     seeds_list_only_members = bool(listed_ids) and listed_ids <= working_ids
-    has_enough_nodes = sum(not node.is_witness for node in working) >= spec.layout.nodes
+    has_enough_nodes = sum(not node.is_witness for node in working) >= desired.layout.nodes
     if not (seeds_list_only_members and has_enough_nodes):
         return ""
     working_names = {node.hostname for node in working}
@@ -82,7 +78,7 @@ def consent(context: LayoutContext, spec: Spec) -> str:
     return sha256(" ".join(sorted(working_ids)).encode()).hexdigest()
 
 
-def is_join_orphaned(context: LayoutContext, spec: Spec) -> bool:
+def is_join_orphaned(context: LayoutContext, desired: DesiredState) -> bool:
     """Whether this node should stop joining a cluster, because no member is left to admit it.
 
     As long as it waits, the node is not empty, and so keeps the others from bootstrapping a new cluster.
@@ -90,7 +86,7 @@ def is_join_orphaned(context: LayoutContext, spec: Spec) -> bool:
     if not context.settings.allows_data_loss or context.settings.layout_paused:
         return False
     phases = {peer.hello.phase for peer in discovery.peers(context).values()}
-    has_enough_nodes = len(_ids_behind_seeds(context, ())) >= spec.layout.nodes
+    has_enough_nodes = len(_ids_behind_seeds(context, ())) >= desired.layout.nodes
     return has_enough_nodes and phases <= {Phase.EMPTY, Phase.JOINING}
 
 
@@ -107,7 +103,7 @@ def _ids_behind_seeds(context: LayoutContext, working: Collection[Node]) -> set[
 # Plan
 
 
-def next_step(context: LayoutContext, spec: Spec, known: Statuses) -> Step | None:
+def next_step(context: LayoutContext, desired: DesiredState, known: Statuses) -> Step | None:
     """Return the next step of a recovery, if all working nodes consent: promote, then forget, then claim."""
     if not _is_unanimous(context, known):
         return None
@@ -123,7 +119,7 @@ def next_step(context: LayoutContext, spec: Spec, known: Statuses) -> Step | Non
     keys_may_exist = any(status.is_busy or status.has_stray_keys for status in known.values())
     if not unassigned or keys_may_exist:
         return None
-    return _plan_claim(context, observer.observe(context, spec, known), unassigned)
+    return _plan_claim(context, observer.observe(context, desired, known), unassigned)
 
 
 def _is_unanimous(context: LayoutContext, known: Statuses) -> bool:
@@ -135,9 +131,9 @@ def _is_unanimous(context: LayoutContext, known: Statuses) -> bool:
 
 
 def _counts_on_absent_nodes(context: LayoutContext, known: Statuses) -> bool:
-    """Whether the view, the voters or the record's keepers still wait for a node that has no status."""
+    """Whether the view, the voters or the fencing table's acceptors wait for a node without a status."""
     view = context.view
-    if keepers.why_no_majority(view) and not context.keeper_change.is_forced:
+    if fencing.why_no_majority(view) and not context.acceptor_change.is_forced:
         return True
     expected_ids = view.nodes.keys() | (view.voters.ids - view.forgotten_voters)
     return not expected_ids <= {node.id for node in known}
@@ -176,14 +172,14 @@ def forget_failed_nodes(context: LayoutContext) -> None:
         if not node.is_working:
             gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
     view.forgotten_voters |= view.voters.ids - view.nodes.keys()
-    context.keeper_change.is_forced = True
+    context.acceptor_change.is_forced = True
     context.persist(fsync=True)
 
 
 def claim(context: LayoutContext, slots: int) -> None:
     """Take slots whose keys are lost, under a new epoch that beats their former owner if it returns."""
     assert not slots & context.view.assigned_bits, "recovery takes no slot from a known owner"
-    epochs.observe(context, context.view.record.epoch)
+    epochs.observe(context, context.view.fencing_table.epoch)
     epochs.set_own(context, epochs.next_epoch(context))
     context.view.assign(slots, context.myself)
     context.log(Level.WARNING, f"cluster-allow-data-loss: the keys of {slots.bit_count()} slots are lost.")

@@ -3,37 +3,34 @@
 How it arises: a node is down for so long that a spare replaces it. Then it starts with its files.
 Why it matters: a slow restart must not need an operator. But the node has missed writes. In durable mode its
 stale membership may say that it can take over alone, and as a primary it claims slots that have moved on.
-The rule: a member rejects the spec notice of a node that it does not know with UNKNOWN_NODE, and with an
-UPDATE if its claim is stale. A node without slots that all working slot owners reject asks to rejoin. The
-members add it once their ban has ended. The cluster record fences it until it has synced. Without that
-record, the node fences itself, by marking its data as incomplete.
+The rule: each link opens with a layout notice. A member rejects that of an unknown node with UNKNOWN_NODE,
+and with an UPDATE if its claim is stale. A node without slots that all working slot owners reject asks to
+rejoin. The members add it once their ban has ended. The fencing table fences it until it has synced. Without
+that fencing table, the node fences itself, by marking its data as incomplete.
 
 A primary whose slots have all gone to other shards still has their keys, in *orphaned slots* that it marks as
 importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
 replica has taken over, the node follows that successor, also before it is forgotten. Without such proof the
 keys may be the only copies, so it keeps them and stays out.
-
-A *spec notice* is the message with the cluster's ID and desired size that opens each link between members.
-The *cluster record* is metadata, saved by a quorum, that fences stale nodes.
 """
 
 from __future__ import annotations
 
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Header
-from shoal.cluster.layout import specs
+from shoal.cluster.layout import desired_states
 from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.layout.specs import REJOIN_REQUEST, UNKNOWN_NODE
+from shoal.cluster.layout.desired_states import REJOIN_REQUEST, UNKNOWN_NODE
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.shards import successor_of
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 REJECTION_TTL_RETRIES = 3
-"""How many retries of our spec notice a rejection counts for."""
+"""How many retries of our layout notice a rejection counts for."""
 
 
 # On a member
@@ -48,7 +45,7 @@ def reject(context: LayoutContext, header: Header, link: Link) -> None:
     """Tell the sender that we do not know it, and who now owns the slots that it claims."""
     if header.replica_of is None:
         ownership.send_update(context, link, header, bitmap_to_bits(header.slots))
-    specs.send(context, header.sender, link, UNKNOWN_NODE)
+    desired_states.send(context, header.sender, link, UNKNOWN_NODE)
 
 
 # On the forgotten node
@@ -111,19 +108,19 @@ def why_still_out(context: LayoutContext) -> str:
     if context.myself.slot_count:
         return "was forgotten, and stays out while it claims slots"
     if _has_orphaned_slots(context):
-        remedy = "send it FLUSHALL" if context.terms is None else "restart it with an empty folder"
+        remedy = "send it FLUSHALL" if not context.is_durable else "restart it with an empty folder"
         return f"was forgotten, and stays out while it has keys. If they are outdated, {remedy}"
     return "was forgotten, and returns after cluster-blacklist-ttl"
 
 
 def _fence_self(context: LayoutContext) -> None:
-    """In durable mode without a cluster record, mark our data as incomplete until we have caught up.
+    """In durable mode without a fencing table, mark our data as incomplete until we have caught up.
 
     An incomplete node may lack confirmed writes, so it does not count for the quorum of a takeover.
     """
-    if context.terms and not keepers.is_in_force(context.view):
-        context.terms.complete_at = None
-        context.terms.won = None
+    if context.durable_state and not fencing.is_in_force(context.view):
+        context.durable_state.complete_at = None
+        context.durable_state.won = None
 
 
 def _has_orphaned_slots(context: LayoutContext) -> bool:

@@ -1,11 +1,6 @@
 """Builds this node's status, and exchanges statuses with its peers.
 
 Each node sends its status to all others whenever it changes. So all of them can compute the same next step.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-In durable mode, a *marker* in the replication stream lists the nodes that count for the shard's quorums.
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. A *stalled* node
-is one that its primary wants replaced: a replica without progress, or the primary itself after a disk fault.
 """
 
 from __future__ import annotations
@@ -22,10 +17,10 @@ from shoal.cluster.layout import health
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import YIELDING, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
 from shoal.cluster.state.view import Link, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 SIZE_PRECISION_BITS = 6
 """The significant bits of a reported size, for an error of about 3%. Exact sizes change with each write."""
@@ -45,13 +40,13 @@ def collect(context: Context, own_status: NodeStatus) -> Statuses:
 
 
 def current(context: Context, node: Node) -> NodeStatus | None:
-    """Return a working peer's status, unless it disagrees with us about the spec, its role or its slots.
+    """Return a working peer's status, unless it disagrees about the desired state, its role or its slots.
 
     In that case, either the status or our view is stale, and no step may rest on it. The exception is
     a migrating primary with a disk fault. It cannot announce a claim that it cannot save, and needs a spare.
     """
     status = _last_received(context, node)
-    if status is None or not node.is_working or node.spec != context.view.spec:
+    if status is None or not node.is_working or node.desired_state != context.view.desired_state:
         return None
     may_have_unsaved_claim = status.is_busy and node.id in status.stalled
     slots_match = status.slot_count == node.slot_count or may_have_unsaved_claim
@@ -91,7 +86,7 @@ def own(context: LayoutContext) -> NodeStatus:
         may_move=context.settings.allow_replica_migration,
         is_leaving=context.view.is_leaving,
         is_paused=context.settings.layout_paused,
-        keeps=" ".join(sorted(_attached_replicas(context))) if is_primary_with_data else "",
+        attached_replicas=" ".join(sorted(_attached_replicas(context))) if is_primary_with_data else "",
         data_bytes=data_bytes,
         evicts_above=evicts_above,
         awaits_replica=bool(empty_restart.awaited_replicas(context)),
@@ -110,17 +105,17 @@ def _unreachable_primaries(context: Context) -> list[str]:
 
 def awaits_lost_node(context: Context) -> bool:
     """Whether this node cannot win a durable term for its shard's slots without a node that has timed out."""
-    terms = context.terms
-    if terms is None or not terms.obstacle or not context.myself.shard_primary.owns_slots:
+    durable = context.durable_state
+    if durable is None or not durable.obstacle or not context.myself.shard_primary.owns_slots:
         return False
     nodes = context.view.nodes
-    return any(nodes[node_id].has_timed_out for node_id in terms.awaited & nodes.keys())
+    return any(nodes[node_id].has_timed_out for node_id in durable.awaited & nodes.keys())
 
 
 def _sizes(context: Context) -> tuple[int, int]:
     """Return a primary's data size, rounded up, and its eviction limit. Both are 0 except in resharding."""
-    spec = context.view.spec
-    if spec is None or spec.former_shards is None or not context.myself.owns_slots:
+    desired = context.view.desired_state
+    if desired is None or desired.former_shards is None or not context.myself.owns_slots:
         return 0, 0
     size, limit = context.dataset.sizes()
     ignored_bits = max(size.bit_length() - SIZE_PRECISION_BITS, 0)
@@ -143,27 +138,27 @@ def _has_only_leftover_handoffs(context: Context) -> bool:
     Such a node may be waiting for a lost replica. If it counted as busy, that replica would never be
     forgotten, although none of the shard's keys matter.
 
-    A handoff record is the saved state of an atomic migration. It can still give slots to a target that may
-    claim them (ACCEPTED), or to a source that has not deleted its copy (YIELDING).
+    A migration can still give slots to a target that has accepted them, or back to a source that has only
+    paused them.
     """
     me = context.myself
-    lacks_term = context.terms is not None and context.terms.leading is None
+    lacks_term = context.durable_state is not None and context.durable_state.leading is None
     is_waiting = me.is_primary and not me.slot_count and lacks_term
-    return is_waiting and not handoffs.recorded_slots(context.view, Stage.ACCEPTED, *YIELDING)
+    return is_waiting and not handoffs.slots_in_stages(context.view, Stage.ACCEPTED, *PAUSED_ON_SOURCE)
 
 
 def _attached_replicas(context: LayoutContext) -> set[str]:
     """Return the IDs of the replicas that this primary still counts on, so that no step may remove them.
 
     In durable mode, a replica stays attached while the shard's membership names it, either in our
-    replication stream or in the cluster record.
+    replication stream or in the fencing table.
     """
     attached = {node.id for node in context.myself.replicas} - {context.controller.detached}
-    terms = context.terms
-    if terms is not None and keepers.is_in_force(context.view):
-        attached |= terms.recorded.ids if terms.recorded else terms.nodes
-        if terms.marker:
-            attached |= terms.marker.ids
+    durable = context.durable_state
+    if durable is not None and fencing.is_in_force(context.view):
+        attached |= durable.agreed_marker.ids if durable.agreed_marker else durable.nodes
+        if durable.marker:
+            attached |= durable.marker.ids
     return attached - {context.myself.id}
 
 
@@ -173,13 +168,13 @@ def _needed_for_write_quorum(context: Context) -> set[str]:
     A new replica cannot stand in for one of them until a write quorum has accepted it as a member.
     """
     me = context.myself
-    terms = context.terms
-    if terms is None or terms.marker is None or not me.is_primary:
+    durable = context.durable_state
+    if durable is None or durable.marker is None or not me.is_primary:
         return set()
     working = {me.id, *(node.id for node in me.replicas if node.is_working)}
     return {
         node_id
-        for members in terms.marker.members
+        for members in durable.marker.members
         for node_id in members.ids - {me.id}
         if len((members.ids & working) - {node_id}) < members.copies
     }

@@ -2,8 +2,8 @@
 
 PFAIL means that this node cannot reach a peer. FAIL means that a majority of the voters reported
 the same within a short window. Only FAIL starts a failover, so a node in a minority partition cannot cause
-one. For a process that has exited, fast_failover.py sets both flags before the node timeout. They are *early*
-until that has passed.
+one. For a process that has exited, fast_failover.py sets both flags before the node timeout. Until that has
+passed, the node is in a grace period for its restart.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def _accepts_no_connections(context: Context, node: Node) -> bool:
     Why it matters: it confirms no write, and no spare can join it. Yet its packets keep it from timing out.
     The rule: those packets do not count. The failover loses nothing, because the shard is durable.
     """
-    if node.connected or context.terms is None:
+    if node.connected or not context.is_durable:
         return False
     stalled = context.view.stalled_nodes_of(node)
     in_sync = sum(replica.id not in stalled for replica in node.replicas)
@@ -54,20 +54,20 @@ def suspect_at_ms(context: Context, node: Node) -> int | None:
     """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
     if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
         return None
-    if context.view.awaiting_failover:  # after an empty restart, we only send anonymous probes
+    if context.view.feigns_failure:  # after an empty restart, we only send anonymous probes
         return None
     return timeout_at_ms(context, node)
 
 
 def detect(context: Context) -> None:
-    """Mark all nodes PFAIL that have timed out. An early flag becomes an ordinary one."""
+    """Mark all nodes PFAIL that have timed out. That ends the restart grace of one that has exited."""
     suspects = [
         node
         for node in context.view.nodes.values()
         if node.ping_sent_ms and (due_ms := suspect_at_ms(context, node)) and context.now_ms >= due_ms
     ]
     for node in suspects:
-        node.is_early = False
+        node.is_in_restart_grace = False
         if node.fail:
             context.persist()
         elif not node.pfail:
@@ -114,8 +114,8 @@ def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntr
             continue
         if entry.is_failing:
             node.fail_reports[sender.id] = context.now_ms
-            # Only the node's own shard may turn an early PFAIL into FAIL.
-            if not node.is_early:
+            # Only the node's own shard may turn PFAIL into FAIL before the node timeout.
+            if not node.is_in_restart_grace:
                 fail_if_quorum(context, node)
         else:
             node.fail_reports.pop(sender.id, None)
@@ -173,10 +173,10 @@ def fail_if_quorum(context: Context, node: Node) -> None:
 def receive_fail(context: Context, sender: Node, node_id: str) -> None:
     """Accept a FAIL message, unless it is about this node.
 
-    A primary sends FAIL about itself to *resign*, after a restart with no or old data.
+    A primary sends FAIL about itself to be replaced, after a restart with no or old data.
     """
     node = context.view.nodes.get(node_id)
-    sender.has_resigned |= node is sender
+    sender.has_declared_own_failure |= node is sender
     if node is None or node.is_myself or node.fail:
         return
     context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
@@ -198,7 +198,7 @@ def receive_pong(context: Context, node: Node) -> None:
     if node.refused_ms:
         node.returned_ms = context.now_ms
     node.ping_sent_ms = node.refused_ms = 0
-    node.has_resigned = False
+    node.has_declared_own_failure = False
     for replica in node.replicas:
         replica.has_lost_primary = False
     if node.pfail:
@@ -212,12 +212,12 @@ def _clear_failed(context: Context, node: Node) -> None:
 
     A node without slots is cleared at once, since no failover can depend on its flag. For a primary with
     slots, an election may be in progress. It is cleared only if it still has its slots after two node
-    timeouts. An early FAIL is cleared sooner, because its election started at once.
+    timeouts. The FAIL of a fast failover is cleared sooner, because its election started at once.
 
     Source: Redis Cluster specification, "Failure detection".
     """
     undo_ms = UNDO_FACTOR * context.settings.node_timeout_ms
-    if node.is_early:
+    if node.is_in_restart_grace:
         undo_ms = min(undo_ms, EARLY_UNDO_MS)
     if not node.owns_slots:
         what = "replica" if node.is_replica else "master without slots"
@@ -248,6 +248,6 @@ def mark_recovered(context: Context, node: Node) -> None:
     """Clear the PFAIL or FAIL flag of `node`."""
     context.record(changes.recovered(node.id))
     context.view.set_failure(node)
-    node.is_early = False
+    node.is_in_restart_grace = False
     context.changed()
     context.persist()

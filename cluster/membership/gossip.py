@@ -3,12 +3,6 @@
 Every PING, PONG and MEET carries the sender's state and entries about other nodes. With n nodes, a packet has
 n/10 random entries (at least three). Within one failure detection window, nearly every node then gets every
 other node's opinion of any third. PFAIL nodes are always included.
-
-A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
-replica takes over. It sends only *probes*, which are PINGs under a random ID.
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
-The *PONG times* are Shoal's own ping extension: every member's last PONG, which saves pings in a large
-cluster. Its own flags EXPORTING and IMPORTING tell the receiver that slots are moving to or from it.
 """
 
 from __future__ import annotations
@@ -30,11 +24,11 @@ from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import links, pong_times, probes
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import YIELDING, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.names import safe_human_name
 from shoal.cluster.state.shards import peer_shard
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 from shoal.cluster.voters.context import VotersContext
 
 RANDOM_PING_EVERY_MS = 1000
@@ -66,7 +60,7 @@ def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING
     """Send a PING, PONG or MEET on our link to `node`. A pending ping keeps its timestamp."""
     if node.link is None or not node.link.connected:
         return
-    if context.view.awaiting_failover:
+    if context.view.feigns_failure:
         if kind is not MessageType.PONG:
             probes.send(context, node)
         return
@@ -88,7 +82,7 @@ def broadcast_pong(context: Context) -> None:
     wanted = MAX_ENTRIES if announcement.has_new_members else _gossip_entry_count(context)
     announcement.is_pending = announcement.has_new_members = False
     announcement.sent_ms = context.now_ms
-    if context.view.awaiting_failover:
+    if context.view.feigns_failure:
         return
     entries = _entries(context, None, wanted)
     messages: dict[tuple[MessageFlag, Extensions], Ping] = {}
@@ -151,7 +145,9 @@ def repeat_meet(context: Context) -> None:
 
     Source: Valkey 8.0, "reliable meet".
     """
-    if context.view.awaiting_failover or (context.settings.keeps_layout and context.view.spec is not None):
+    if context.view.feigns_failure or (
+        context.settings.runs_layout_controller and context.view.is_self_managing
+    ):
         return
     interval_ms = 2 * links.handshake_timeout_ms(context)
     for node in context.view.others():
@@ -179,7 +175,7 @@ def ping_quiet_nodes(context: Context, lookahead_ms: int) -> None:
 
     Pings that fall due within `lookahead_ms` are sent now too, so that they need no wake-up of their own.
     """
-    if context.view.awaiting_failover:  # the answer to a probe has only a few random addresses, so ask often
+    if context.view.feigns_failure:  # the answer to a probe has only a few random addresses, so ask often
         ping_random_node(context)
     interval = ping_interval_ms(context) - lookahead_ms
     for node in context.view.others():
@@ -199,7 +195,7 @@ def _repeat_lost_ping(context: Context, node: Node) -> None:
     Why it ends: the machine answers the new ping with a reset, and we reconnect.
     """
     link = node.link
-    if link is None or context.view.awaiting_failover:
+    if link is None or context.view.feigns_failure:
         return
     if link.pinged_ms < min(node.data_received_ms, context.now_ms - context.settings.node_timeout_ms):
         send_ping(context, node)
@@ -223,7 +219,8 @@ def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
     """Return the flags that report our handoffs (atomic slot migrations) with the receiver's shard.
 
     We are importing once we may claim the slots (ACCEPTED), and exporting while we have paused them and still
-    have their keys (YIELDING). The flags keep a returning target from claiming slots for a finished handoff.
+    have their keys (PAUSED_ON_SOURCE). The flags keep a returning target from claiming slots for a finished
+    handoff.
     """
     flags = MessageFlag.NOT_EXPORTING
     for handoff in context.view.handoffs.values():
@@ -232,7 +229,7 @@ def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
             continue
         if handoff.stage is Stage.ACCEPTED:
             flags |= MessageFlag.IMPORTING
-        elif handoff.stage in YIELDING:
+        elif handoff.stage in PAUSED_ON_SOURCE:
             flags = flags & ~MessageFlag.NOT_EXPORTING | _export_flag(context, receiver, peers.primary)
     return flags
 
@@ -240,7 +237,7 @@ def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
 def _export_flag(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
     """Return whether we confirm to the receiver that our handoff is open, or are in doubt.
 
-    Our record may be for a later handoff with the receiver's successor, or be outdated itself.
+    Our handoff may be for a later handoff with the receiver's successor, or be outdated itself.
     """
     if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
         return MessageFlag.EXPORT_IN_DOUBT
@@ -366,7 +363,7 @@ def receive(context: VotersContext, sender: Node, message: Ping) -> None:
         pong_times.receive(context, sender, message.pong_times)
     _receive_names(context, sender, message)
     _receive_extensions(context, sender, message.extensions)
-    if sender.counts_absence and message.extensions.shard_id:
+    if sender.runs_shoal and message.extensions.shard_id:
         sender.knows_us = True  # Shoal sends no extensions to a stranger
     if sender.extensions_supported and not sender.has_our_extensions:
         # Until then it makes up our shard id. If it replaced us with that id, we would not follow it.
@@ -470,7 +467,9 @@ def _must_not_forget(context: Context, node: Node) -> bool:
 
     Another node's planner may take a member for lost that has just returned, and has confirmed writes.
     """
-    marker = context.terms.marker if context.terms and keepers.is_in_force(context.view) else None
+    marker = (
+        context.durable_state.marker if context.durable_state and fencing.is_in_force(context.view) else None
+    )
     is_member = marker is not None and node.id in marker.ids and not node.has_timed_out
     return is_member or node in (context.myself, context.myself.primary)
 
@@ -511,7 +510,7 @@ def forget_node(context: VotersContext, node: Node, ttl_s: int) -> None:
     if node.id in context.view.voters.ids:
         context.view.forgotten_voters |= {node.id}
     links.forget(context, node)
-    keepers.drop_member(context, node.id)
+    fencing.drop_member(context, node.id)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
     context.changed(announce=True)
     context.persist(fsync=True)

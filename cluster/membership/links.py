@@ -2,9 +2,6 @@
 
 Every node keeps one outbound link to each other node and sends the first packet on it. Only a PONG on that
 link proves that the peer is reachable. An inbound packet shows only that the peer can reach us.
-
-A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
-replica takes over. It sends only *probes*, which are PINGs under a random ID.
 """
 
 from __future__ import annotations
@@ -100,7 +97,7 @@ def _on_outbound_closed(context: Context, node: Node, link: Link, event: LinkClo
     if node.ping_sent_ms == 0 and not node.handshake:
         node.ping_sent_ms = context.now_ms
     was_stable = link.connected and context.now_ms - link.created_ms >= STABLE_LINK_MS
-    if was_stable and not context.view.awaiting_failover:
+    if was_stable and not context.view.feigns_failure:
         connect(context, node)
     elif node.was_connected and not (event.refused or node.is_failing):
         # A process that is exiting resets a dial. Fast failover waits for the refusal of the next one.
@@ -144,16 +141,16 @@ def recycle_stalled(context: Context) -> None:
             close(context, node)
 
 
-def end_silence(context: Context) -> None:
-    """Rejoin the cluster bus after a silent start (see empty_restart.py), on new connections.
+def stop_feigning_failure(context: Context) -> None:
+    """Rejoin the cluster bus on new connections, after we have ignored pings since an empty restart.
 
     On the old connections, the peers' pings would stay unanswered. Our own packets count as signs of life, so
     a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
     outbound links have carried only probes, so they restart too, as do all handshakes.
     """
     context.view.refuses_psync = False
-    if context.view.awaiting_failover:
-        context.view.awaiting_failover = False
+    if context.view.feigns_failure:
+        context.view.feigns_failure = False
         close_all(context)
 
 
@@ -201,8 +198,8 @@ def handshake_timeout_ms(context: Context) -> int:
 
 
 def expire_handshakes(context: Context) -> None:
-    """Drop handshakes that timed out. A silent node keeps them, since it has sent no MEET yet."""
-    if context.view.awaiting_failover:
+    """Drop handshakes that timed out. A node that feigns failure has sent no MEET yet, and keeps them."""
+    if context.view.feigns_failure:
         return
     limit = handshake_timeout_ms(context)
     for node in [node for node in context.view.others() if node.handshake]:

@@ -32,7 +32,7 @@ def are_used(view: ClusterView) -> bool:
 
 def build(view: ClusterView, receiver: Node | None) -> PongTimes | None:
     """Return our vector, if `receiver` is a Shoal node that knows us. Redis would log a warning for each."""
-    if receiver is None or not (are_used(view) and receiver.counts_absence and receiver.knows_us):
+    if receiver is None or not (are_used(view) and receiver.runs_shoal and receiver.knows_us):
         return None
     roster = view.roster()
     offset_ms = view.unix_offset_ms

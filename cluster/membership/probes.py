@@ -1,12 +1,13 @@
-"""How a silent primary, which answers no ping after an empty restart, hears of its peers.
+"""How a primary that feigns failure after an empty restart hears of its peers.
 
 How it arises: a container without persistence restarts at a new address. Or all nodes do, and an operator
-sends CLUSTER MEET. The primary is silent until a replica has replaced it, or all report that they are empty.
+sends CLUSTER MEET. The primary answers no ping until a replica has replaced it, or all report that they are
+empty.
 Why it matters: its peers know only its old address, so it would hear neither for five node timeouts. It must
 not just ping them either. Every packet with its id is a sign of life, and would hold up the failover.
-The rule: a silent primary sends probes. A probe is a PING under a random id. Redis, Valkey and Shoal answer
+The rule: the primary sends probes. A probe is a PING under a random id. Redis, Valkey and Shoal answer
 the PING of an unknown node and change nothing. The primary takes addresses, replication offsets and the
-claims of primaries from the answers. Its open handshakes start again when the silence ends.
+claims of primaries from the answers. Its open handshakes start again when it stops feigning.
 """
 
 from __future__ import annotations

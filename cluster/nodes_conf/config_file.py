@@ -32,7 +32,7 @@ from shoal.cluster.nodes_conf.config_checks import (
 )
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.state.handoff_state import Handoff, format_handoffs, parse_handoffs
 from shoal.cluster.state.markers import (
     Persistence,
     SavedPosition,
@@ -59,7 +59,7 @@ _POSITIONS = {Persistence.AOF: "durableAof", Persistence.SHUTDOWN: "durableShutd
 """In durable mode, one of these may end the vars line: how far the data must reach to lack no write."""
 
 _HANDOFFS = "shoal-handoffs/"
-"""During an atomic slot migration, its records take the place of this node's own name, after this prefix.
+"""During an atomic slot migration, its handoffs take the place of this node's own name, after this prefix.
 
 They must change atomically with the slots, and no new field works everywhere: Redis refuses one in a node's
 line, and Shoal 0.1 in the vars line. Every server replaces its own name with the configured one at startup.
@@ -290,7 +290,7 @@ def _saved_position(text: str) -> SavedPosition | None:
 
 
 def _handoffs(data: bytes) -> tuple[Handoff, ...]:
-    """Parse the records of atomic slot migrations, which are stored as this node's name."""
+    """Parse the handoffs of atomic slot migrations, which are stored as this node's name."""
     text = data.decode("latin-1")
     match = re.search(rf",nodename={_HANDOFFS}([^,\s]*)\S*[ \t]+myself", text)
     if match is None:

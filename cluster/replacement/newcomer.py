@@ -11,10 +11,8 @@ The rule:
 - When it has the data, it tells all nodes to forget those that it replaces. The voters and the members of
   durable mode then change by their own steps, as after CLUSTER FORGET. A lost node that has come back by then
   stays a member.
-Why it ends: each invitation brings another MEET until the primary knows the node. The node keeps its record
+Why it ends: each invitation brings another MEET until the primary knows the node. The node keeps the lost IDs
 until every other one has been told, however long that one is down.
-
-A *witness* votes, but holds no data. The *record* is `view.replaces`, the saved IDs of the lost nodes.
 """
 
 from __future__ import annotations
@@ -139,7 +137,7 @@ def on_login_tried(context: ReplacementContext, event: LoginTried) -> None:
 def _join(context: ReplacementContext, invitation: Invitation, primary: Node) -> None:
     """Add the primary to our view, and become its replica unless we replace a witness.
 
-    One save has the record and the role, so the members never know us as a primary.
+    One save has the lost IDs and the role, so the members never know us as a primary.
     """
     _save_replaced_ids(context, invitation)
     if len(context.view.nodes) == 1:

@@ -10,8 +10,6 @@ refuses is no member: it has no vote, and gets no message of a client. A lost pr
 until the shard has failed over, so no one is invited before that.
 Why it ends: the invitations stop when the lost node is forgotten, or answers at some address. Until then they
 are repeated, because an operator may remove the reason for a refusal.
-
-The *occupant* is the node that answers at the address now. A *witness* votes, but holds no data.
 """
 
 from __future__ import annotations

@@ -13,10 +13,6 @@ The rule:
 - The client gets OK when this node sees the new primary. For a moment after that, the other nodes take their
   first request for a copy of the same one.
 Why it ends: the reports and the manual failover each have a deadline.
-
-A *report* is what a Shoal node tells its peers about its health, its replication link and its priority. Its
-`members` are set only in durable mode, where replicas confirm each write. The cluster has a single shard, so
-the owner of slot 0 is its primary. An *intent* is a node's note that some node has received the command.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The in-memory state with which a node resolves competing claims to slots.
-
-A *handoff* is the saved state of an atomic slot migration.
-"""
+"""The in-memory state with which a node resolves competing claims to slots."""
 
 from __future__ import annotations
 

@@ -1,19 +1,17 @@
 """Slot ownership at the end of an atomic migration.
 
-The server moves the data and decides when to write a record (handoff_records.py). This module applies the
-records to claims, and notices when both shards know the new owner. docs/internals/slot-migration.md explains
+The server moves the data and decides when to save a handoff (handoff_state.py). This module applies the
+handoffs to claims, and notices when both shards know the new owner. docs/internals/slot-migration.md explains
 the whole protocol.
 
-A *handoff*, or just *record*, is one side's saved state of a migration. The *grant* is the source's
+A handoff is one side's saved state of a migration. The *grant* is the source's
 permission to claim the slots, given in `handoff.epoch`. The stages are:
 
 - On the source: LEAVING (the slots are paused), GIVEN (the target has claimed them) and TRIMMING (it deletes
-  its copy). YIELDING means the first two.
+  its copy). It serves the slots in none of them.
 - On the target: ARRIVING, then ACCEPTED (it has all keys and the grant) or DISCARDING (it deletes its copy).
 
-A handoff is *open* while the source has its record, and *closed* once the source says that it has none.
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
+A handoff is *open* while the source has it, and *closed* once the source says that it is over.
 """
 
 from __future__ import annotations
@@ -21,21 +19,21 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header, Update
-from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
+from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import gossip
 from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
-from shoal.cluster.state.handoff_records import YIELDING, Handoff, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
 from shoal.cluster.state.shards import Shard, own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Link, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 
-def recorded_slots(view: ClusterView, *stages: Stage) -> int:
-    """The slots that have a record in one of these stages."""
+def slots_in_stages(view: ClusterView, *stages: Stage) -> int:
+    """The slots that have a handoff in one of these stages."""
     slots = 0
     for handoff in view.handoffs.values():
         if handoff.stage in stages:
@@ -45,7 +43,7 @@ def recorded_slots(view: ClusterView, *stages: Stage) -> int:
 
 def hidden_slots(view: ClusterView) -> int:
     """The slots whose keys are here only as the copy of a migration."""
-    return recorded_slots(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
+    return slots_in_stages(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
 
 
 def paused_slots(view: ClusterView) -> int:
@@ -53,39 +51,39 @@ def paused_slots(view: ClusterView) -> int:
     if not view.myself.is_primary:
         return 0
     owned = view.myself.slot_bits
-    leaving = recorded_slots(view, *YIELDING) & owned
-    arriving = recorded_slots(view, Stage.ACCEPTED) & ~owned
+    leaving = slots_in_stages(view, *PAUSED_ON_SOURCE) & owned
+    arriving = slots_in_stages(view, Stage.ACCEPTED) & ~owned
     return leaving | arriving
 
 
-def refuse_if_recorded(context: Context, slots: int) -> None:
+def refuse_if_migrating(context: Context, slots: int) -> None:
     """Raise AdminError if an operator's change would interfere with a migration."""
-    if context.view.handoffs and (busy := slots & recorded_slots(context.view, *Stage)):
+    if context.view.handoffs and (busy := slots & slots_in_stages(context.view, *Stage)):
         raise AdminError(f"Slot {next(slots_of(busy))} is part of an atomic slot migration in progress")
 
 
-# Records
+# Saving
 
 
 def handle(context: SlotContext, event: HandoffEvent) -> None:
-    """Apply the server's change to the handoff records, or its claim of their slots."""
+    """Apply the server's change to the handoffs, or its claim of their slots."""
     match event:
-        case RecordHandoff(handoff):
-            _save_record(context, handoff)
+        case SaveHandoff(handoff):
+            _save(context, handoff)
         case DropHandoff(name):
-            _drop_record(context, name)
+            _drop(context, name)
         case HandoffsCopied(handoffs):
             drop_all(context)
             for handoff in handoffs:
-                _save_record(context, handoff)
+                _save(context, handoff)
         case ClaimSlots(slots):
             epochs.set_own(context, epochs.next_epoch(context))
             context.view.assign(slots, context.myself)
             open_slots.drop_stale_marks(context)
 
 
-def _save_record(context: SlotContext, handoff: Handoff) -> None:
-    """Add or replace a handoff record durably."""
+def _save(context: SlotContext, handoff: Handoff) -> None:
+    """Add or replace a handoff durably."""
     if not context.view.handoffs:
         context.announced_slots = context.myself.shard_primary.slot_bits
     context.view.handoffs[handoff.name] = handoff
@@ -94,8 +92,8 @@ def _save_record(context: SlotContext, handoff: Handoff) -> None:
     context.persist(fsync=True)
 
 
-def _drop_record(context: SlotContext, name: str) -> None:
-    """Delete a handoff record durably."""
+def _drop(context: SlotContext, name: str) -> None:
+    """Delete a handoff durably."""
     context.view.handoffs.pop(name, None)
     if not context.view.handoffs:
         context.last_headers.clear()
@@ -105,7 +103,7 @@ def _drop_record(context: SlotContext, name: str) -> None:
 
 def drop_all(context: SlotContext) -> None:
     for name in list(context.view.handoffs):
-        _drop_record(context, name)
+        _drop(context, name)
 
 
 # Claims
@@ -119,7 +117,7 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
     Why it matters: the slots would return to the source, which lacks the writes that the target accepted.
     The rule: the source yields to any claim that the target made after the grant, and to no earlier one. The
     target does not yield to the source, and raises its epoch to convince the other nodes. Only one that
-    may have been replaced does yield. Its record then pauses the slots until it may claim them again.
+    may have been replaced does yield. Its handoff then pauses the slots until it may claim them again.
     Why it ends: the source stops claiming the slots once it receives the target's claim.
     """
     view = context.view
@@ -127,7 +125,7 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
         if claimant not in peer_shard(view, handoff) or claimant in own_shard(view):
             continue  # a source that has given away its last slots joins the target's shard
         disputed = handoff.slots & contested & own_shard(view).slots
-        if handoff.stage in YIELDING:
+        if handoff.stage in PAUSED_ON_SOURCE:
             won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
         elif handoff.stage is Stage.ACCEPTED and not cluster_state.may_be_replaced(context, context.now_ms):
             won &= ~disputed
@@ -138,7 +136,7 @@ def given_to(view: ClusterView, claimant: Node) -> int:
     """The slots whose keys `claimant` has received from this shard."""
     slots = 0
     for handoff in view.handoffs.values():
-        if handoff.stage in YIELDING and claimant in peer_shard(view, handoff):
+        if handoff.stage in PAUSED_ON_SOURCE and claimant in peer_shard(view, handoff):
             slots |= handoff.slots
     return slots
 
@@ -162,27 +160,27 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
     """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
     assigned = bitmap_to_bits(slots) & view.assigned_bits
-    return node is view.myself.primary and bool(unannounced(view, assigned))
+    return node is view.myself.primary and bool(slots_not_in_stream(view, assigned))
 
 
-def unannounced(view: ClusterView, slots: int) -> int:
+def slots_not_in_stream(view: ClusterView, slots: int) -> int:
     """Return the slots that are new to our shard, and that our replication stream has not brought here.
 
     A slot without an owner may have keys too: its drained source may have been forgotten or made a replica.
     """
-    expected = own_shard(view).slots | view.importing_bits | recorded_slots(view, Stage.ACCEPTED)
+    expected = own_shard(view).slots | view.importing_bits | slots_in_stages(view, Stage.ACCEPTED)
     return slots & ~expected
 
 
 def advance(context: SlotContext) -> None:
-    """Announce a change of owner without delay, and update the records. Runs after every event."""
+    """Announce a change of owner without delay, and update the handoffs. Runs after every event."""
     me = context.myself
     if context.announced_slots != me.shard_primary.slot_bits:
         context.announced_slots = me.shard_primary.slot_bits
         gossip.broadcast_pong(context)
-    if me.is_primary and not context.view.awaiting_failover:
+    if me.is_primary and not context.view.feigns_failure:
         for handoff in list(context.view.handoffs.values()):
-            if handoff.stage in YIELDING:
+            if handoff.stage in PAUSED_ON_SOURCE:
                 _advance_source(context, handoff)
             elif handoff.stage is Stage.ACCEPTED:
                 _advance_target(context, handoff)
@@ -195,25 +193,25 @@ def advance(context: SlotContext) -> None:
 def _advance_source(context: SlotContext, handoff: Handoff) -> None:
     """Move to GIVEN when the target has claimed the slots, and to TRIMMING when both shards know that."""
     view = context.view
-    # If the target's shard is gone, we resume only once the keepers have shown us any later migration.
+    # If the target's shard is gone, we resume only once the acceptors have shown us any later migration.
     if peer_shard(view, handoff).primary in (None, view.myself):
-        keepers.agree(context, outdated_handoffs.record_update(context, handoff))
+        fencing.agree(context, outdated_handoffs.fencing_update(context, handoff))
     if handoff.stage is Stage.LEAVING:
         if handoff.slots & peer_shard(view, handoff).slots:
             handoff = replace(handoff, stage=Stage.GIVEN)
-            _save_record(context, handoff)
+            _save(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
     if _has_moved(view, handoff) and not _uninformed(context, handoff):
-        _save_record(context, replace(handoff, stage=Stage.TRIMMING))
+        _save(context, replace(handoff, stage=Stage.TRIMMING))
 
 
 def _advance_target(context: SlotContext, handoff: Handoff) -> None:
-    """Defend our claim with a new epoch if necessary, and drop the record when both shards know the owner."""
+    """Defend our claim with a new epoch if needed, and drop the handoff when both shards know the owner."""
     view = context.view
     if _exclude_reassigned(context, handoff) or _exclude_returned(context, handoff):
         return
-    keepers.agree(context, outdated_handoffs.record_update(context, handoff))
+    fencing.agree(context, outdated_handoffs.fencing_update(context, handoff))
     if not _has_moved(view, handoff):
         return
     is_known = not _uninformed(context, handoff)
@@ -223,7 +221,7 @@ def _advance_target(context: SlotContext, handoff: Handoff) -> None:
             return
         epochs.set_own(context, epochs.next_epoch(context))
     if is_known:
-        _drop_record(context, handoff.name)
+        _drop(context, handoff.name)
 
 
 def _must_defend(context: SlotContext, handoff: Handoff) -> bool:
@@ -268,7 +266,7 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
         return False
     discardable = returned & ~own_shard(context.view).slots & ~context.view.importing_bits
     if discardable == handoff.slots:
-        _save_record(context, replace(handoff, stage=Stage.DISCARDING))
+        _save(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)
         gossip.send_ping(context, source)  # its next claim counts
@@ -278,9 +276,9 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
 def _exclude(context: SlotContext, handoff: Handoff, slots: int) -> None:
     """Remove slots from a handoff, and keep any of their keys for a repair."""
     if slots == handoff.slots:
-        _drop_record(context, handoff.name)
+        _drop(context, handoff.name)
     else:
-        _save_record(context, replace(handoff, slots=handoff.slots & ~slots))
+        _save(context, replace(handoff, slots=handoff.slots & ~slots))
     for owner in context.view.others():
         open_slots.keep_lost_keys(context, owner, slots & owner.slot_bits)
 
@@ -301,14 +299,14 @@ def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
     view = context.view
     replicas = shard.working_replicas
     primary = shard.primary
-    if view.spec is None or primary is None:
+    if not view.is_self_managing or primary is None:
         return replicas
     stalled = context.progress.stalled if primary.is_myself else view.stalled_nodes_of(primary)
     return [node for node in replicas if node.id not in stalled] or replicas
 
 
 def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
-    """The nodes of both shards that have yet to report the new owner. The records stay until there are none.
+    """The nodes of both shards that have yet to report the new owner. The handoffs stay until there are none.
 
     A replica's header has its primary's slots as the replica knows them, which are those that it would claim
     after a failover. A header from before the claim has an epoch that is too small.

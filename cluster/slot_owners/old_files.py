@@ -10,8 +10,6 @@ The rule: while a node has slots and replicas in our view, we ignore these repor
 Once such a report is certainly not a late packet, its replicas run for election. With a layout, if they
 are all gone for good and the node has data of the same shard, an UPDATE gives it its slots again.
 Why it ends: the winner's claim takes the slots, or the claim that we had missed. Then its reports count.
-
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
 """
 
 from __future__ import annotations
@@ -28,12 +26,14 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
     """Whether to ignore the role and the claim in this packet.
 
     The first contradiction only raises a doubt, since the packet may be late. One that was certainly sent
-    after that sets `has_old_files`. A replica is gone for good (*displaced*) if a new node has its hostname
+    after that sets `has_old_files`. A replica is gone for good if a new node has its hostname
     or address.
     """
     view = context.view
     may_resume = (
-        view.spec and message.header.replica_of and message.extensions.shard_id in (sender.shard_id, None)
+        view.is_self_managing
+        and message.header.replica_of
+        and message.extensions.shard_id in (sender.shard_id, None)
     )
     if not (sender.owns_slots and (sender.replicas or may_resume) and _is_impossible(view, sender, message)):
         sender.doubted_epoch = 0
@@ -48,7 +48,7 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
         sender.has_old_files = True
         context.log(Level.WARNING, f"Node {name_of(sender)} does not know its slots. Its files may be old.")
     has_last_copy = sender.has_old_files and all(
-        node.is_failing and view.is_displaced(node) for node in sender.replicas
+        node.is_failing and view.is_address_reused(node) for node in sender.replicas
     )
     if has_last_copy and may_resume and message.extensions.shard_id:
         context.send(link, Update(context.header(), sender.config_epoch, sender.id, sender.bitmap))
@@ -60,13 +60,13 @@ def _is_impossible(view: ClusterView, sender: Node, message: Ping) -> bool:
     header = message.header
     owned = sender.slot_bits & ~view.unclaimed_bits
     if header.replica_of is None:
-        is_older = view.spec is not None and header.config_epoch < sender.config_epoch
+        is_older = view.is_self_managing and header.config_epoch < sender.config_epoch
         return is_older and bool(owned & ~bitmap_to_bits(header.slots))
     has_successor = header.config_epoch > sender.config_epoch
     if message.extensions.shard_id == sender.shard_id or view.nodes.get(header.replica_of) in sender.replicas:
         return not has_successor
     taken = bitmap_to_bits(header.slots) if has_successor else 0
-    return view.spec is not None and bool(owned & ~taken)
+    return view.is_self_managing and bool(owned & ~taken)
 
 
 def must_be_replaced(primary: Node | None) -> bool:
@@ -93,7 +93,7 @@ def receive_own_update(context: Context, update: Update) -> None:
     """
     me = context.myself
     is_newer = update.config_epoch > me.config_epoch and update.config_epoch >= me.shard_primary.config_epoch
-    if is_newer and me.is_replica and context.view.spec is not None and context.has_shard_data:
+    if is_newer and me.is_replica and context.view.is_self_managing and context.has_shard_data:
         context.log(
             Level.WARNING, "This node's files are old, but no other has its slots. It takes them again."
         )

@@ -1,23 +1,18 @@
-"""Keeps a target from taking slots with a record that its shard has finished without it.
+"""Keeps the target of an atomic migration from claiming slots after its shard has finished without it.
 
-How it arises: the target's primary fails with an ACCEPTED record. Its successor finishes the handoff, and
-later the slots move on, or back to the source. Then the old primary returns.
+How it arises: the target's primary has accepted the source's grant, its permission to claim the slots, and
+fails. Its successor finishes the handoff, and later the slots move on, or back to the source. Then the old
+primary returns.
 Why it matters: its new epoch would win the slots, with the keys as they were when it failed. Their owner
 cannot always object, because it may be down, or have joined since.
-The rule: once any epoch has begun since the grant, the source must confirm, in the current epoch,
-that the handoff is still open. The source keeps it open until the target outranks it. A node that
-may have been replaced neither gives that confirmation nor acts on it.
+The rule: once any epoch has begun since the grant (`handoff.epoch`), the source must confirm, in the current
+epoch, that the handoff is still open, with the EXPORTING flag of its pings. The source keeps it open until
+the target outranks it. A node that may have been replaced neither gives that confirmation nor acts on it.
 Why it ends: a ping tells a node our epoch, so its reply counts.
 
 A source cannot confirm it if it is forgotten, or if it has yielded and lacks these flags. Nor can it to a
 replica that was down at the end and is elected later. The target then hears from all nodes that are not
-marked FAIL. A cluster with a layout closes that gap: its record has the latest migration of each slot.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-A *move* is a migration's entry in it.
-A *handoff record* is one side's saved state of an atomic slot migration. The *grant* is the source's
-permission to claim the slots, given in `handoff.epoch`. ACCEPTED means that the target has it, and all keys.
-The source confirms an open handoff with the EXPORTING flag in its pings.
+marked FAIL. A cluster with a layout closes that gap: its fencing table has the latest migration of each slot.
 """
 
 from __future__ import annotations
@@ -27,11 +22,11 @@ from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_records import Handoff, Stage
-from shoal.cluster.state.record import Move, Record
+from shoal.cluster.state.fencing_table import FencingTable, MigrationEntry
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.shards import own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 
 def needs_confirmation(view: ClusterView, target: Header) -> bool:
@@ -56,41 +51,41 @@ def may_take_epoch(context: SlotContext, handoff: Handoff) -> bool:
     return view.myself.config_epoch > handoff.epoch
 
 
-def record_update(context: Context, handoff: Handoff) -> Record:
-    """Return the update of the cluster record that must be agreed before we claim the slots.
+def fencing_update(context: Context, handoff: Handoff) -> FencingTable:
+    """Return the update of the fencing table that must be agreed before we claim the slots.
 
     With our epoch in it, a migration that we do not hear of takes a greater one.
     """
     me = context.myself
     slots = 0 if handoff.is_export else handoff.slots & ~me.slot_bits
-    moves = (Move(handoff.epoch, me.config_epoch, handoff.peer_shard, slots),) if slots else ()
-    return Record(moves=moves, epoch=context.view.current_epoch)
+    migrations = (MigrationEntry(handoff.epoch, me.config_epoch, handoff.peer_shard, slots),) if slots else ()
+    return FencingTable(migrations=migrations, epoch=context.view.current_epoch)
 
 
 def is_latest(context: SlotContext, handoff: Handoff) -> bool:
-    """Whether the keepers know of no later migration of the slots, nor of a successor that has claimed them.
+    """Whether a quorum's fencing table has no later migration of the slots, nor a successor's claim.
 
-    A refused migration is in the record too. So while the source has ours open, its others do not count.
+    A refused migration is in the table too. So while the source has ours open, its others do not count.
     """
     me = context.myself
     if handoff.is_export:
         source = me.shard_id
     else:
         source = handoff.peer_shard if _source_says(context, handoff, MessageFlag.EXPORTING) else ""
-    if not keepers.is_agreed(context, record_update(context, handoff)):
+    if not fencing.is_agreed(context, fencing_update(context, handoff)):
         return False
-    return not is_fenced(context.view.record, handoff, me.config_epoch, source)
+    return not is_fenced(context.view.fencing_table, handoff, me.config_epoch, source)
 
 
-def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_source: str) -> bool:
-    """Whether the record has a greater move of one of the handoff's slots."""
-    for move in record.moves:
-        is_ignored = bool(ignored_source) and move.source_shard == ignored_source
-        if is_ignored or not move.slots & handoff.slots:
+def is_fenced(table: FencingTable, handoff: Handoff, config_epoch: int, ignored_source: str) -> bool:
+    """Whether the table has a later migration of one of the handoff's slots."""
+    for migration in table.migrations:
+        is_ignored = bool(ignored_source) and migration.source_shard == ignored_source
+        if is_ignored or not migration.slots & handoff.slots:
             continue
-        is_same_migration = move.epoch == handoff.epoch and move.source_shard == handoff.peer_shard
-        is_claimed_by_successor = is_same_migration and move.target_epoch > config_epoch
-        if move.epoch > handoff.epoch or is_claimed_by_successor:
+        is_same_migration = migration.epoch == handoff.epoch and migration.source_shard == handoff.peer_shard
+        is_claimed_by_successor = is_same_migration and migration.target_epoch > config_epoch
+        if migration.epoch > handoff.epoch or is_claimed_by_successor:
             return True
     return False
 
@@ -98,10 +93,10 @@ def is_fenced(record: Record, handoff: Handoff, config_epoch: int, ignored_sourc
 def may_resolve_collision(context: SlotContext) -> bool:
     """Whether all our accepted handoffs allow a new epoch.
 
-    The epoch that ends a collision counts for the slots of our records too.
+    The epoch that ends a collision counts for the slots of our handoffs too.
     """
-    records = context.view.handoffs.values()
-    return all(may_take_epoch(context, each) for each in records if each.stage is Stage.ACCEPTED)
+    handoffs = context.view.handoffs.values()
+    return all(may_take_epoch(context, each) for each in handoffs if each.stage is Stage.ACCEPTED)
 
 
 def unheard(context: SlotContext, handoff: Handoff) -> list[Node]:
@@ -126,7 +121,7 @@ def unheard(context: SlotContext, handoff: Handoff) -> list[Node]:
 
 
 def is_closed(context: SlotContext, handoff: Handoff) -> bool:
-    """Whether the source has said that it has no record. Any slots that it claims, it serves."""
+    """Whether the source has said that the handoff is over. Any slots that it claims, it serves."""
     header = _header_of_source(context, handoff)
     if header is None or header.current_epoch <= handoff.epoch or header.replica_of is not None:
         return False

@@ -2,12 +2,6 @@
 
 Every packet carries a claim: the sender's slots and config epoch, or its primary's if it is a replica. In a
 stable cluster the claim matches our view, and handling it costs one comparison of 2,048 bytes.
-
-A *mark* is a slot's MIGRATING or IMPORTING state. A *handoff* is the saved state of an atomic slot migration.
-Its target is ARRIVING, and ACCEPTED once it may claim the slots. Its source is YIELDING while it has paused
-them and still has their keys.
-A cluster with a *layout* (`view.spec`) maintains its numbers of shards and replicas by itself.
-In *durable mode* (`context.terms`), replicas confirm each write, and a primary must win a Raft-like term.
 """
 
 from __future__ import annotations
@@ -22,7 +16,7 @@ from shoal.cluster.slot_owners import epochs, handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
 from shoal.cluster.state.context import Context, Election
-from shoal.cluster.state.handoff_records import YIELDING, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.shards import own_shard, successor_of
 from shoal.cluster.state.view import Link, Node
 
@@ -166,8 +160,8 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     lost = shard_primary.slot_bits & won
     if claimant.is_in_shard_of(me):
         # Our shard may have imported slots whose keys we lack. We must not take over until we have synced.
-        never_left = handoffs.recorded_slots(context.view, *YIELDING)
-        if handoffs.unannounced(context.view, won & ~never_left):
+        never_left = handoffs.slots_in_stages(context.view, *PAUSED_ON_SOURCE)
+        if handoffs.slots_not_in_stream(context.view, won & ~never_left):
             data_age.record_missed_import(context)
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     if _may_save_release_later(context, claimant, won):
@@ -191,13 +185,13 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
     if successor is None:
         not_copied = lost & ~handoffs.given_to(context.view, claimant)
         open_slots.keep_lost_keys(context, claimant, not_copied)
-        is_importing = handoffs.recorded_slots(context.view, Stage.ARRIVING, Stage.ACCEPTED)
+        is_importing = handoffs.slots_in_stages(context.view, Stage.ARRIVING, Stage.ACCEPTED)
         if is_importing or open_slots.holds_keys_of_others(context, not_copied):
             return
         if lost != not_copied and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
             return
         # With a layout, the nodes of a drained shard stay empty, as spares.
-        may_migrate = context.settings.allow_replica_migration and not context.settings.keeps_layout
+        may_migrate = context.settings.allow_replica_migration and not context.settings.runs_layout_controller
         may_change_shard = may_migrate or lost == claimant.slot_bits
         if shard_primary.slot_count or not may_change_shard:
             return
@@ -226,7 +220,7 @@ def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
     """
     view = context.view
     source = context.myself.shard_primary
-    if context.settings.has_aof or context.terms is not None or claimant.is_in_shard_of(source):
+    if context.settings.has_aof or context.is_durable or claimant.is_in_shard_of(source):
         return False
     if claimant.config_epoch <= source.config_epoch or not source.slot_bits & ~won:
         return False
@@ -395,7 +389,7 @@ def follow_successor(context: SlotContext) -> None:
     A drained source may have seen a claim that the winner has missed. It follows too, because it has no copy.
     """
     former = context.myself.shard_primary
-    may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and context.terms is None)
+    may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and not context.is_durable)
     has_nothing = not former.slot_count or context.view.awaits_copy
     if may_be_replaced and has_nothing and not open_slots.holds_keys_of_others(context, 0):
         successor = successor_of(context.view, context.myself)
@@ -416,8 +410,8 @@ def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None
     """
     view = context.view
     former = context.myself.shard_primary
-    is_importing_replica = context.myself.is_replica and handoffs.recorded_slots(view, Stage.ACCEPTED)
-    has_our_promise = context.terms is not None and sender.is_primary and view.promised_term.node == sender.id
+    is_importing_replica = context.myself.is_replica and handoffs.slots_in_stages(view, Stage.ACCEPTED)
+    has_our_promise = context.is_durable and sender.is_primary and view.promised_term.node == sender.id
     leads = sender.owns_slots or (is_importing_replica and has_our_promise)
     is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
     if is_replaced and leads and shard_id == context.myself.shard_id:
@@ -442,14 +436,14 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         handoffs.drop_all(context)
         context.has_shard_data = False
         view.awaits_copy = True
-        view.former_shards = frozenset()
+        view.former_shard_ids = frozenset()
         context.offset = 0
         context.persist(fsync=True)  # first, or we could restart as a primary with that shard's keys
     elif view.refuses_psync:
         context.has_shard_data = False  # we restarted empty
         view.awaits_copy = True
     view.make_replica(me, primary)
-    links.end_silence(context)
+    links.stop_feigning_failure(context)
     context.election = Election()
     gossip.adopt_shard_id(context)
     links.follow(context, primary)
@@ -482,7 +476,7 @@ def leave_shard(context: SlotContext) -> None:
     if any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # it lacks its old shard's data
     context.data_shard = ""
-    view.former_shards = frozenset()
+    view.former_shard_ids = frozenset()
     if me.is_replica:
         become_primary(context)
         context.emit(ResetDataset())

@@ -12,7 +12,7 @@ from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, r
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.view import Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 
 
 def set_slot(context: SlotContext, request: SetSlot) -> None:
@@ -26,7 +26,7 @@ def set_slot(context: SlotContext, request: SetSlot) -> None:
         raise AdminError("Please use SETSLOT only with masters.")
     if _changes_nothing(context, request):
         return
-    handoffs.refuse_if_recorded(context, 1 << request.slot)
+    handoffs.refuse_if_migrating(context, 1 << request.slot)
     if isinstance(request, SetSlotMigrating) and not request.may_replace:
         _refuse_other_target(context, request)
     context.view.releases.pop(request.slot, None)
@@ -58,10 +58,7 @@ def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
 
 
 def refuse_witness(*nodes: Node) -> None:
-    """Raise AdminError if one of these nodes, which a request would give data or ask for it, is a witness.
-
-    A *witness* votes, but holds no data.
-    """
+    """Raise AdminError if one of these nodes, which a request would give data or ask for it, is a witness."""
     for node in nodes:
         if node.is_witness:
             raise AdminError(f"Node {node.id} is a witness and holds no data")
@@ -115,7 +112,7 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
         # Keep the target of an earlier atomic migration from claiming the slot if it returns.
-        keepers.outdate_move(context, slot)
+        fencing.outdate_migration(context, slot)
     context.changed(announce=node is me)
 
 

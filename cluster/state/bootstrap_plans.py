@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from shoal.cluster.settings import Layout, Seed
+from shoal.cluster.state.desired_state import format_layout, parse_layout
 from shoal.cluster.state.markers import NO_TERM, Term, parse_id, parse_number, parse_term
 from shoal.cluster.state.names import bus_address
-from shoal.cluster.state.spec import format_layout, parse_layout
 
 
 class Endpoint(NamedTuple):

@@ -3,13 +3,6 @@
 A rule is a function that takes the `Context`, changes the view and emits effects. The context gives two
 guarantees. A message reflects the view at the time it is sent, and a message that depends on unsaved state is
 sent after the save (see `persist`).
-
-A primary is *silent* (`awaiting_failover`) after a restart with no or old data: it answers no ping, so that a
-replica takes over.
-In *durable mode* (`terms`), replicas confirm each write. A *marker* in the replication stream numbers a
-durable shard's writes, and lists the nodes of its quorums.
-The flags REPLACE_EARLY (do not wait for the sender's restart) and PROVES_LINKS (it proves `cluster-secret` on
-its client port too) are Shoal's own.
 """
 
 from __future__ import annotations
@@ -36,7 +29,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, ResumeWrites, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.state.changes import Outline, differences
-from shoal.cluster.state.health import Health, ProgressTracker, Report
+from shoal.cluster.state.health import Health, HealthReport, ProgressTracker
 from shoal.cluster.state.history import History, Kind, Note, Tag
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.term_state import TermState
@@ -167,12 +160,12 @@ class Context:
         self.election = Election()
         self.manual = ManualFailover()
         self.health = Health.OK
-        self.reports: dict[str, tuple[Report, int]] = {}
+        self.reports: dict[str, tuple[HealthReport, int]] = {}
         """The latest health report of each other node, and the ID of the link that carried it."""
         self.had_broken_node = False
         """Whether the shard had a broken node when this one last sent its report."""
         self.progress = ProgressTracker()
-        self.terms = TermState(view.myself.shard_id) if settings.durable_replicas else None
+        self.durable_state = TermState(view.myself.shard_id) if settings.durable_replicas else None
         """None without durable mode."""
         self.marker: Marker | None = None
         """The dataset's last marker, which it keeps while the mode is off."""
@@ -203,9 +196,14 @@ class Context:
         return self.settings.replicas_vote or self.settings.witness or not self.view.voters.is_primaries
 
     @property
-    def is_follower(self) -> bool:
+    def is_durable(self) -> bool:
+        """Whether this node is in durable mode, where replicas confirm each write."""
+        return self.durable_state is not None
+
+    @property
+    def lacks_durable_directive(self) -> bool:
         """Whether this node is in a durable shard, but lacks `cluster-durable-replicas` and may not lead."""
-        return self.terms is not None and not self.terms.has_directive
+        return self.durable_state is not None and not self.durable_state.has_directive
 
     @property
     def own_vote(self) -> set[str]:
@@ -227,7 +225,7 @@ class Context:
         if primary is None:
             return self.offset
         # A primary that restarted empty must not wait for a replica with no keys that never takes over.
-        if primary.has_resigned and self.settings.replica_no_failover and self.dataset.is_empty():
+        if primary.has_declared_own_failure and self.settings.replica_no_failover and self.dataset.is_empty():
             return 0
         if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
             # An AOF brings back keys, but no offset.
@@ -336,9 +334,9 @@ class Context:
             ),
         )
 
-    def send(self, link: Link | None, message: Message, *, despite_silence: bool = False) -> None:
-        """Send a message, unless the link is down or this node is silent (see empty_restart.py)."""
-        if link is None or not link.connected or (self.view.awaiting_failover and not despite_silence):
+    def send(self, link: Link | None, message: Message, *, even_if_feigning: bool = False) -> None:
+        """Send a message, unless the link is down or this node feigns failure (see empty_restart.py)."""
+        if link is None or not link.connected or (self.view.feigns_failure and not even_if_feigning):
             return
         kind = message_type(message)
         if kind is not None:
@@ -373,7 +371,7 @@ def _with_flags(
         flags |= MessageFlag.RECENT
     if has_secret:
         flags |= MessageFlag.PROVES_LINKS
-    return flags | MessageFlag.EXT_DATA | MessageFlag.COUNTS_ABSENCE
+    return flags | MessageFlag.EXT_DATA | MessageFlag.TRACKS_DATA_AGE
 
 
 def _outline(view: ClusterView) -> dict[str, Outline]:

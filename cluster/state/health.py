@@ -1,8 +1,4 @@
-"""Whether a node that answers on the bus can also serve.
-
-The *shared state* is the users, functions and directives that all nodes have alike.
-A *marker* in the replication stream numbers a durable shard's writes, and lists the nodes of its quorums.
-"""
+"""Whether a node that answers on the bus can also serve."""
 
 from __future__ import annotations
 
@@ -56,7 +52,7 @@ class MessageKind(IntEnum):
     """To a replica in durable mode: replace the primary in the payload, which does not answer."""
 
 
-class Report(NamedTuple):
+class HealthReport(NamedTuple):
     """What a node says about itself. Its role and its offset are in the packet's header."""
 
     priority: int
@@ -81,7 +77,7 @@ class Report(NamedTuple):
         return " ".join([*map(str, numbers), "/".join(map(str, self.members)) or "-"]).encode()
 
     @classmethod
-    def decode(cls, payload: bytes) -> Report:
+    def decode(cls, payload: bytes) -> HealthReport:
         """Parse a report, ignoring fields that later versions may add. Raises ValueError."""
         *numbers, members = payload.decode("ascii").split()[: len(cls._fields)]
         priority, is_announced, has_link, may_lead, is_complete, down_ms, port, health = map(

@@ -39,7 +39,7 @@ def _members(view: ClusterView) -> Iterator[str]:
             yield f"node {node.id} is filed under {node_id}"
         if node.pfail and node.fail:
             yield f"node {node.id} is both PFAIL and FAIL"
-        if node.is_early and not node.is_failing:
+        if node.is_in_restart_grace and not node.is_failing:
             yield f"node {node.id} has the flag of a fast failover, but is not failing"
         if node.link is not None and node.link.node is not node:
             yield f"the link to node {node.id} belongs to another"
@@ -56,7 +56,7 @@ def _members(view: ClusterView) -> Iterator[str]:
 def _roles(view: ClusterView) -> Iterator[str]:
     if view.myself.is_primary == view.myself.is_replica:
         yield "myself has not exactly one role"
-    if view.awaiting_failover and not view.refuses_psync:
+    if view.feigns_failure and not view.refuses_psync:
         yield "I wait for a replica to take over, but would let it copy my data"
     for node in view.nodes.values():
         if node.primary is node:
@@ -114,8 +114,8 @@ def _epochs(view: ClusterView) -> Iterator[str]:
 def _ballots(view: ClusterView) -> Iterator[str]:
     if view.voters.ballot > view.ballot:
         yield "the voters were written under a ballot beyond the greatest known one"
-    if view.record.keepers.ballot > view.record.ballot:
-        yield "the keepers were written under a ballot beyond the greatest known one"
+    if view.fencing_table.acceptors.ballot > view.fencing_table.ballot:
+        yield "the acceptors were written under a ballot beyond the greatest known one"
 
 
 def _migrations(view: ClusterView) -> Iterator[str]:
@@ -126,7 +126,7 @@ def _migrations(view: ClusterView) -> Iterator[str]:
         if handoff.epoch > view.current_epoch:
             yield f"handoff {handoff.name} is beyond the current epoch, so a new epoch may not outrank it"
     seen = 0
-    for move in view.record.moves:
-        if move.slots & seen:
+    for migration in view.fencing_table.migrations:
+        if migration.slots & seen:
             yield "a slot has two latest migrations"
-        seen |= move.slots
+        seen |= migration.slots

@@ -10,7 +10,7 @@ MODULE_ID = int.from_bytes(b"ShoalUpk")
 """A status travels as a MODULE message, which other servers ignore."""
 MAX_TEXT_LENGTH = 300
 _OPTIONAL_LINES = {
-    "keeps": "",
+    "attached_replicas": "",
     "data_bytes": "0",
     "evicts_above": "0",
     "consent": "",
@@ -56,7 +56,7 @@ class NodeStatus(NamedTuple):
     """Whether the node was sent CLUSTER LEAVE."""
     is_paused: bool = False
     """Whether the node has `cluster-layout-paused`, which pauses the controller on all nodes."""
-    keeps: str = ""
+    attached_replicas: str = ""
     """On a primary with data: the space-separated IDs of the replicas that no step may remove yet."""
     data_bytes: int = 0
     """The approximate size of a primary's dataset. It is reported only during resharding."""
@@ -98,7 +98,7 @@ class NodeStatus(NamedTuple):
             may_move=text["may_move"] == "1",
             is_leaving=text["is_leaving"] == "1",
             is_paused=text["is_paused"] == "1",
-            keeps=text["keeps"],
+            attached_replicas=text["attached_replicas"],
             data_bytes=parse_number(text["data_bytes"]),
             evicts_above=parse_number(text["evicts_above"]),
             consent=text["consent"],

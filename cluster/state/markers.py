@@ -66,7 +66,7 @@ class Members(NamedTuple):
 
 
 class Marker(NamedTuple):
-    """A record in the replication stream that numbers the writes before it.
+    """An entry in the replication stream that numbers the writes before it.
 
     `members` normally has one entry. During a change, it has the old members and then the new ones, and a
     quorum must be one of both.

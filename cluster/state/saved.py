@@ -11,7 +11,7 @@ from shoal.cluster.state.client_addresses import (
     parse_client_addresses,
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
-from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass
@@ -103,7 +103,7 @@ def _saved_node(view: ClusterView, node: Node) -> SavedNode:
         hostname=node.hostname,
         human_name=node.human_name,
         shard_id=node.shard_id,
-        flags=node.flags & ~FAILING if node.is_early else node.flags,
+        flags=node.flags & ~FAILING if node.is_in_restart_grace else node.flags,
         primary=node.primary.id if node.primary is not None else None,
         ping_sent_ms=view.unix_ms(node.ping_sent_ms),
         pong_received_ms=view.unix_ms(node.pong_received_ms),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.view import ClusterView, Node
 from shoal.support.lazy_dataclasses import dataclass
 

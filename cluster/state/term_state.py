@@ -1,10 +1,4 @@
-"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes.
-
-A *marker* is a record in the replication stream that numbers the writes before it. A node's *position* is the
-term and sequence number of its last marker.
-A *term* is a period with one leader, as in Raft. A node that *promises* a term confirms no write of an
-earlier one.
-"""
+"""A node's part in choosing its shard's term, and the status that it sends to the shard's other nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +24,7 @@ NO_SHARD = "-"
 """The shard in the status of a node that is not in durable mode."""
 
 
-class Status(NamedTuple):
+class TermStatus(NamedTuple):
     """The message in which a node reports its promise and its position to its shard."""
 
     shard: str
@@ -49,7 +43,7 @@ class Status(NamedTuple):
         return " ".join(map(str, (*fields, int(self.has_directive)))).encode()
 
     @classmethod
-    def decode(cls, payload: bytes) -> Status:
+    def decode(cls, payload: bytes) -> TermStatus:
         """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
         shard, promised, term, sequence, nodes, flags, *more = payload.decode("ascii").split()
         is_complete, wants_to_lead, is_leading = (flag == "1" for flag in flags)
@@ -75,7 +69,7 @@ class TermState:
     def __init__(self, shard: str, marker: Marker | None = None, *, has_directive: bool = True) -> None:
         self.shard = shard
         self.has_directive = has_directive
-        """Whether `cluster-durable-replicas` is set. Without it, the node is a *follower* and never leads."""
+        """Whether `cluster-durable-replicas` is set. Without it, the node never leads."""
         self.dataset_marker = marker
         """The dataset's last marker. It may be from another shard."""
         self.has_keys = False
@@ -87,14 +81,14 @@ class TermState:
         self.persistence: Persistence | None = None
         """None until the server first reports it."""
         self.position_saved_ms = 0
-        self.statuses: dict[str, Status] = {}
+        self.statuses: dict[str, TermStatus] = {}
         """The latest status of each of the other nodes."""
         self.nodes: frozenset[str] = frozenset()
         """The nodes of the shard in our view, including this one."""
         self.have_left: set[str] = set()
-        """The nodes that have told this follower that they are not in durable mode."""
+        """The nodes that have told this one, which lacks the directive, that they are not in durable mode."""
         self.quiet: dict[str, tuple[int, int]] = {}
-        """For a follower: the times of each node's first and last packet since its latest status."""
+        """Without the directive: the times of each node's first and last packet since its latest status."""
 
         self.is_candidate = False
         """Whether this replica's election needs a term now."""
@@ -114,9 +108,9 @@ class TermState:
         """What this node is waiting for, if that takes long."""
         self.awaited: frozenset[str] = frozenset()
         """While there is an obstacle: the nodes of the shard that have newer writes, or may have."""
-        self.copied: Marker | None = None
-        self.recorded: Marker | None = None
-        """The marker that this primary wants in the cluster record, and the last one that was agreed."""
+        self.replicated_marker: Marker | None = None
+        self.agreed_marker: Marker | None = None
+        """The marker that this primary wants in the fencing table, and the last one that was agreed."""
         self.detached = ""
         """A replica that this primary leaves out of the members, for the layout."""
         self.rival = NO_TERM

@@ -42,7 +42,7 @@ from shoal.cluster.effects import (
     FollowPrimary,
     Send,
 )
-from shoal.cluster.state import health, layout_status, spec, term_state
+from shoal.cluster.state import desired_state, health, layout_status, term_state
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
@@ -66,7 +66,7 @@ def _concerns_a_handover(message: Message) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class SavedIdentity:
-    """This node's id, shard, role, epochs, slots, term and spec as saved in nodes.conf."""
+    """This node's id, shard, role, epochs, slots, term and desired state as saved in nodes.conf."""
 
     sender: str
     shard_id: str
@@ -77,7 +77,7 @@ class SavedIdentity:
     replica_of: str | None
     role: NodeFlag
     promised_term: Term
-    cluster_spec: spec.Spec | None
+    desired: desired_state.DesiredState | None
 
     @classmethod
     def of(cls, view: ClusterView) -> SavedIdentity:
@@ -93,7 +93,7 @@ class SavedIdentity:
             replica_of=me.primary.id if me.primary is not None else None,
             role=me.flags & _ROLES,
             promised_term=view.promised_term,
-            cluster_spec=view.spec,
+            desired=view.desired_state,
         )
 
     def restrict(self, message: Message, view: ClusterView) -> Message | None:
@@ -108,18 +108,21 @@ class SavedIdentity:
     def _lets_a_spare_copy(self, message: Message, view: ClusterView) -> bool:
         """Whether a new replica needs the message, and all that it commits this node to is on disk.
 
-        The node may have the last copy of its shard, and only in memory. An empty node (a *spare*) is
-        attached to it only with its status and its *spec*, the cluster's desired size. In durable mode, it
-        also needs the term in which this node leads.
+        The node may have the last copy of its shard, and only in memory. The layout attaches a spare to it
+        only with its status and its desired state. In durable mode, it also needs the term in which this node
+        leads.
         """
         if not isinstance(message, Module):
             return False
         if (view.myself.id, view.myself.shard_id) != (self.sender, self.shard_id):
             return False
         if message.module == term_state.MODULE_ID:
-            status = term_state.Status.decode(message.payload)
+            status = term_state.TermStatus.decode(message.payload)
             return status.is_leading and status.promised == self.promised_term
-        return message.module in (spec.MODULE_ID, layout_status.MODULE_ID) and view.spec == self.cluster_spec
+        return (
+            message.module in (desired_state.MODULE_ID, layout_status.MODULE_ID)
+            and view.desired_state == self.desired
+        )
 
     def correct(self, header: Header) -> Header:
         """Replace unsaved state in a header with the saved state.

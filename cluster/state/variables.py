@@ -13,6 +13,8 @@ from typing import Any, NamedTuple, TypeVar
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Promises, parse_promises
+from shoal.cluster.state.desired_state import DesiredState, format_layout, parse_desired_state, parse_layouts
+from shoal.cluster.state.fencing_table import EMPTY_TABLE, FencingTable, parse_fencing_table
 from shoal.cluster.state.markers import (
     NO_TERM,
     SavedPosition,
@@ -22,8 +24,6 @@ from shoal.cluster.state.markers import (
     parse_number,
     parse_term,
 )
-from shoal.cluster.state.record import NO_RECORD, Record, parse_record
-from shoal.cluster.state.spec import Spec, format_layout, parse_layouts, parse_spec
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -61,14 +61,14 @@ def ids(name: str, **place: str) -> frozenset[str]:
 
 @dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Variables:
-    spec: Spec | None = variable("charter", None, parse_spec)
+    desired_state: DesiredState | None = variable("charter", None, parse_desired_state)
     """The cluster's id and the layout in force, if it manages itself."""
-    record: Record = variable("clusterRecord", NO_RECORD, parse_record)
+    fencing_table: FencingTable = variable("clusterRecord", EMPTY_TABLE, parse_fencing_table)
     """The metadata that fences stale nodes."""
     started_with: tuple[Layout, ...] = variable(
         "startedWith", (), parse_layouts, lambda layouts: "+".join(map(format_layout, layouts))
     )
-    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see specs.py)."""
+    """The `cluster-layout` of the last start, and of a later CONFIG REWRITE (see desired_states.py)."""
     promises: Promises = variable("foundingPromises", NO_PROMISES, parse_promises)
     """The plans for a new cluster that this empty node has accepted."""
     is_leaving: bool = flag("leaving")
@@ -85,7 +85,7 @@ class Variables:
     """Whether those files are a snapshot, as opposed to an AOF."""
     retired: frozenset[str] = ids("durableRetired")
     """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
-    former_shards: frozenset[str] = ids("formerShards")
+    former_shard_ids: frozenset[str] = ids("formerShards")
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
     forgotten_voters: frozenset[str] = ids("votersForgotten")
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""

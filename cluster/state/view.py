@@ -26,11 +26,11 @@ from shoal.cluster.slot_sets import (
 )
 from shoal.cluster.slots import SLOT_COUNT, bitmap_to_slots
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.desired_state import DesiredState
+from shoal.cluster.state.fencing_table import FencingTable, Watermark
 from shoal.cluster.state.former_addresses import FormerAddress
-from shoal.cluster.state.handoff_records import Handoff
+from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.layout_status import NodeStatus
-from shoal.cluster.state.record import Record, Watermark
-from shoal.cluster.state.spec import Spec
 from shoal.cluster.state.variables import Variables
 from shoal.cluster.state.voter_list import VoterStatus
 from shoal.support.lazy_dataclasses import dataclass
@@ -93,15 +93,18 @@ class Node:
     - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
     - `lacks_link_proof` is set if its last header said that it proves no secret on the client port.
     - `has_lost_primary` is set while this replica reports its primary as failing.
-    - `has_resigned` is set from its FAIL message about itself until its next PONG (see empty_restart.py).
+    - `has_declared_own_failure` is set from its FAIL message about itself until its next PONG (see
+      empty_restart.py).
     - `missed_ms` is how long this replica has been out of sync while its primary worked. `is_outdated` says
-      that it has missed too much to take over. `counts_absence` says that the node tracks this for its peers.
+      that it has missed too much to take over. `tracks_data_age` says that the node tracks this for its
+      peers.
     - `reports_sync` is set if its last ping said that it is in sync, or came from a server that cannot say.
     - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
-    - `voter_status` is its last report of who votes, and `wants_no_data` whether it has `cluster-witness`.
-    - `record` is its last report of the metadata that fences stale nodes. `knows_record` is set if its
-      version has that.
-    - `watermark` is its last report for the compaction of that record.
+    - `voter_status` is its last report of who votes, and `has_witness_directive` whether it has
+      `cluster-witness`.
+    - `fencing_table` is its last report of the metadata that fences stale nodes. `supports_fencing` is set if
+      its version has that.
+    - `watermark` is its last report for the compaction of that table.
     """
 
     id: str
@@ -132,16 +135,16 @@ class Node:
     knows_us: bool = False
     light_header_publish: bool = False
     was_connected: bool = False
-    is_early: bool = False
+    is_in_restart_grace: bool = False
     allows_early_replacement: bool = False
     lacks_link_proof: bool = False
     has_lost_primary: bool = False
-    has_resigned: bool = False
+    has_declared_own_failure: bool = False
     is_outdated: bool = False
     reports_sync: bool = False
-    counts_absence: bool = False
-    wants_no_data: bool = False
-    knows_record: bool = False
+    tracks_data_age: bool = False
+    has_witness_directive: bool = False
+    supports_fencing: bool = False
 
     primary: Node | None = None
     replicas: list[Node] = field(default_factory=list)
@@ -182,8 +185,8 @@ class Node:
     former_address: FormerAddress | None = None
     taken_by: str = ""
     voter_status: VoterStatus | None = None
-    spec: Spec | None = None
-    record: Record | None = None
+    desired_state: DesiredState | None = None
+    fencing_table: FencingTable | None = None
     watermark: Watermark | None = None
 
     def __repr__(self) -> str:
@@ -217,7 +220,7 @@ class Node:
 
         The directive has no effect on a node that already has slots or a primary.
         """
-        return self.wants_no_data and self.is_primary and not self.slot_count
+        return self.has_witness_directive and self.is_primary and not self.slot_count
 
     @property
     def is_failing(self) -> bool:
@@ -226,7 +229,7 @@ class Node:
     @property
     def has_timed_out(self) -> bool:
         """Whether the node is failing, and its time for a quick restart is over."""
-        return (self.fail or self.pfail) and not self.is_early
+        return (self.fail or self.pfail) and not self.is_in_restart_grace
 
     @property
     def is_lost(self) -> bool:
@@ -234,9 +237,14 @@ class Node:
         return self.has_timed_out and (self.fail or self.noaddr)
 
     @property
+    def runs_shoal(self) -> bool:
+        """Whether its pings show that it runs Shoal 0.3 or later. They have no version, only this flag."""
+        return self.tracks_data_age
+
+    @property
     def is_other_server(self) -> bool:
         """Whether the flags in its pings show that it runs Redis, Valkey or a Shoal before 0.3."""
-        return self.reports_sync and not self.counts_absence
+        return self.reports_sync and not self.runs_shoal
 
     @property
     def connected(self) -> bool:
@@ -327,7 +335,7 @@ class ClusterView(Variables):
     state_ok: bool = False
     size: int = 0
     """The number of primaries with slots."""
-    awaiting_failover: bool = False
+    feigns_failure: bool = False
     """Set while this primary is *silent*: it answers no ping, so that a replica with data takes over."""
     refuses_psync: bool = False
     """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
@@ -341,6 +349,11 @@ class ClusterView(Variables):
     def __post_init__(self) -> None:
         self.nodes.setdefault(self.myself.id, self.myself)
         self.failing = [node for node in self.nodes.values() if node.is_failing]
+
+    @property
+    def is_self_managing(self) -> bool:
+        """Whether the cluster maintains its numbers of shards and replicas by itself (see layout/)."""
+        return self.desired_state is not None
 
     # Voters
 
@@ -402,7 +415,7 @@ class ClusterView(Variables):
         """Whether a link on which `node` has sent a packet is still open. A proxy may accept in its place."""
         return node.is_myself or node.inbound_link in self.links or bool(node.link and node.link.has_input)
 
-    def is_displaced(self, node: Node) -> bool:
+    def is_address_reused(self, node: Node) -> bool:
         """Whether a new node has its hostname, if that was the node's alone, or else its address.
 
         That is the evidence that a failed node has lost its disk, and will not return.

@@ -1,7 +1,4 @@
-"""The list of voters, and the status in which a node reports it. See docs/internals/voters.md.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-"""
+"""The list of voters, and the status in which a node reports it. See docs/internals/voters.md."""
 
 from __future__ import annotations
 
@@ -21,7 +18,7 @@ _PRIMARIES_NAME = "primaries"
 
 
 class VoterList(NamedTuple):
-    """A versioned quorum configuration, of the voters or of the cluster record's keepers."""
+    """A versioned quorum configuration, of the voters or of the fencing table's acceptors."""
 
     ballot: Ballot = NO_TERM
     """The ballot under which this list was written."""

@@ -1,17 +1,14 @@
-"""Compacts the cluster record: replaces the moves of finished migrations with one floor for all slots.
+"""Compacts the fencing table: replaces the entries of finished migrations with one floor for all slots.
 
-How it arises: the record keeps the latest move of each slot, so it can grow to 16,384 moves.
-Why it matters: every save of nodes.conf and every agreement handles the whole record.
-The rule: while the record is large, each node reports its low watermark to one coordinator. Once all have,
-the coordinator adds a move of all slots whose epoch is below every watermark.
-Why it is safe: the floor is an ordinary addition, so it only raises a slot's entry, and merges like any move.
-It fences only handoffs with a smaller epoch, and by the watermarks no node has one or will begin one.
+How it arises: the table keeps the latest migration of each slot, so it can grow to 16,384 migrations.
+Why it matters: every save of nodes.conf and every agreement handles the whole table.
+The rule: while the table is large, each node reports its low watermark to one coordinator. Once all have,
+the coordinator adds a migration of all slots whose epoch is below every watermark.
+Why it is safe: the floor is an ordinary addition, so it only raises a slot's entry, and merges like any
+migration. It fences only handoffs with a smaller epoch, and by the watermarks no node has one or will begin
+one.
 
-docs/internals/record.md has the whole argument.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-A *handoff* is the saved state of an atomic slot migration. A *move* is its entry in the record, and keeps
-handoffs with a smaller epoch from claiming the same slots.
+docs/internals/fencing.md has the whole argument.
 """
 
 from __future__ import annotations
@@ -21,28 +18,28 @@ from hashlib import sha256
 
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.state.handoff_records import YIELDING, Stage
-from shoal.cluster.state.record import Record, Watermark, floor_at
+from shoal.cluster.state.fencing_table import FencingTable, Watermark, floor_at
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.view import ClusterView, Node
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 from shoal.cluster.voters.context import VotersContext
 
 MODULE_ID = int.from_bytes(b"ShoalLow")
-MAX_MOVES = 8
-"""A record with more moves is compacted. That costs each node one packet and one save."""
-_MAY_CLAIM = (*YIELDING, Stage.ACCEPTED)
-"""The stages of a handoff in which a node may still ask the record for the slots."""
+MAX_MIGRATIONS = 8
+"""A table with more migrations is compacted. That costs each node one packet and one save."""
+_MAY_CLAIM = (*PAUSED_ON_SOURCE, Stage.ACCEPTED)
+"""The stages of a handoff in which a node may still ask the table for the slots."""
 
 
 def advance(context: VotersContext) -> None:
     """Report our watermark, or as the coordinator raise the floor. Runs periodically."""
     view = context.view
-    if len(view.record.moves) <= MAX_MOVES or view.awaiting_failover:
+    if len(view.fencing_table.migrations) <= MAX_MIGRATIONS or view.feigns_failure:
         return
-    coordinator = keepers.coordinator(view)
+    coordinator = fencing.coordinator(view)
     if coordinator.is_myself:
         _raise_floor(context)
-    elif keepers.listens(view, coordinator):
+    elif fencing.listens(view, coordinator):
         # A lost report is not repeated: the next migration begins an epoch, and so causes a new one.
         exchange.send_status(context, coordinator, MODULE_ID, own_watermark(view))
 
@@ -62,7 +59,7 @@ def own_watermark(view: ClusterView) -> Watermark:
 
 
 def _raise_floor(context: VotersContext) -> None:
-    """Add a floor below all watermarks, if every node has reported one and it replaces enough moves."""
+    """Add a floor below all watermarks, if every node has reported one and it replaces enough migrations."""
     view = context.view
     lowest = own_watermark(view)
     for node in view.others():
@@ -74,6 +71,6 @@ def _raise_floor(context: VotersContext) -> None:
     # The floor stays below the current epoch, in which a Valkey target may claim slots.
     floor = floor_at(lowest.epoch - 1)
     assert floor.epoch < view.current_epoch, "the floor must fence no future migration"
-    replaced = sum(move.epoch < floor.epoch for move in view.record.moves)
-    if replaced > MAX_MOVES // 2:
-        keepers.add(context, Record(moves=(floor,)), fsync=False)
+    replaced = sum(migration.epoch < floor.epoch for migration in view.fencing_table.migrations)
+    if replaced > MAX_MIGRATIONS // 2:
+        fencing.add(context, FencingTable(migrations=(floor,)), fsync=False)

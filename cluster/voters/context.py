@@ -1,7 +1,4 @@
-"""The in-memory state of reconfigurations. The lists themselves are saved with the view.
-
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-"""
+"""The in-memory state of reconfigurations. The lists themselves are saved with the view."""
 
 from __future__ import annotations
 
@@ -16,14 +13,14 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(slots=True)
 class Reconfiguration:
-    """This process's part in changing the voters, or the keepers (see reconfiguration.py)."""
+    """This process's part in changing the voters, or the acceptors (see reconfiguration.py)."""
 
     own_ballot: Ballot | None = None
     """The last ballot that this process has taken."""
     next_ballot_ms: int = 0
     """Until then, we let the latest ballot work, and take none of our own."""
     is_forced: bool = False
-    """Whether an operator has told us to go on without lost keepers."""
+    """Whether an operator has told us to go on without lost acceptors."""
 
 
 class VotersContext(Context):
@@ -32,6 +29,6 @@ class VotersContext(Context):
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         super().__init__(view, settings, rng, dataset)
         self.voter_change = Reconfiguration()
-        self.keeper_change = Reconfiguration()
+        self.acceptor_change = Reconfiguration()
         self.takeover_ms = 0
         """When this node was sent FAILOVER TAKEOVER, or 0 once a majority of the voters has answered."""

@@ -42,21 +42,21 @@ def receive(context: VotersContext, sender: Node, message: Module, arrived_on: L
         return
     view = context.view
     sender.voter_status = status
-    sender.wants_no_data = status.is_witness
+    sender.has_witness_directive = status.is_witness
     _merge(context, max(status.ballot, status.voters.ballot), status.voters)
-    if message.kind == QUESTION and not view.awaiting_failover:
+    if message.kind == QUESTION and not view.feigns_failure:
         exchange.send_status(context, sender, MODULE_ID, _status(context), every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
         # We restarted empty, and send only probes on our own links (see empty_restart.py).
         # But our replica needs the current list to get our vote.
-        context.send(arrived_on, _message(context, REPORT), despite_silence=True)
+        context.send(arrived_on, _message(context, REPORT), even_if_feigning=True)
     advance(context)
 
 
 def advance(context: VotersContext) -> None:
     """Change the voters if we coordinate, and announce our list. Runs periodically and on each status."""
     _expire_takeover(context)
-    if not context.takes_part_in_voting or context.view.awaiting_failover:
+    if not context.takes_part_in_voting or context.view.feigns_failure:
         return
     if selection.is_coordinator(context) or selection.overrides_quorum(context):
         _skip_needless_backoff(context)
@@ -139,8 +139,8 @@ def next_step(
     2. Once a quorum has that ballot, rewrite the unchanged list under it.
     3. Each time that a quorum has our latest list, go on: to both groups, and then to the new one alone.
 
-    `is_confirmed` says whether a quorum has `ballot` and, if one is given, a list. The voters and the keepers
-    of the cluster record both change through this function.
+    `is_confirmed` says whether a quorum has `ballot` and, if one is given, a list. The voters and the
+    acceptors of the fencing table both change through this function.
     """
     if voters.groups == (wanted,):
         return None

@@ -1,10 +1,6 @@
 """Chooses which nodes should vote, and which primary coordinates the change.
 
 This is only policy. A poor choice costs availability, but reconfiguration.py makes any change safe.
-
-A *self-managing* cluster (`view.spec`) maintains its numbers of shards and replicas by itself. A *spare* is
-an empty node that waits for a place in a shard. A *witness* votes, but holds no data. A *working* node is
-connected, and neither PFAIL nor FAIL. The group `PRIMARIES` stands for whichever nodes own slots.
 """
 
 from __future__ import annotations
@@ -53,7 +49,7 @@ def wanted_group(context: VotersContext) -> Group:
     if only_primaries_vote:
         usual = [node for node in view.nodes.values() if node.owns_slots]
     nodes = usual
-    if view.spec is not None:
+    if view.is_self_managing:
         nodes = _balance_over_zones(context, nodes, current)
         if len(nodes) < TARGET_VOTERS and _all_extend(view, current) and not overrides_quorum(context):
             nodes = _extend(context, nodes, current)
@@ -71,7 +67,7 @@ def overrides_quorum(context: VotersContext) -> bool:
     prevent that, so the node drops them.
     """
     view = context.view
-    if not (context.takeover_ms and context.myself.owns_slots) or view.spec is None or is_small(view):
+    if not (context.takeover_ms and context.myself.owns_slots) or not view.is_self_managing or is_small(view):
         return False
     return not view.is_majority_where(lambda node: not node.has_timed_out)
 
@@ -197,8 +193,8 @@ def _small_cluster_voters(context: Context, current: Group) -> list[Node]:
         return node.is_myself or node.id in current or can_join
 
     nodes = [node for node in view.nodes.values() if is_candidate(node)]
-    if view.spec is not None:
-        nodes = _without_spares(view, nodes, current, max(view.spec.layout.nodes, MIN_VOTERS))
+    if view.desired_state is not None:
+        nodes = _without_spares(view, nodes, current, max(view.desired_state.layout.nodes, MIN_VOTERS))
     return _without_departing(context, nodes)
 
 

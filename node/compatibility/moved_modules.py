@@ -23,14 +23,14 @@ PACKAGE = "shoal.node."
 
 MOVED = {
     ("cluster", "cluster.bus"): "extensions link_secret messages wire",
-    ("cluster", "cluster.durable"): "completeness followers terms",
+    ("cluster", "cluster.durable"): "completeness terms",
     ("cluster", "cluster.failover"): "election empty_restart fast_failover "
     "manual_failover replica_migration voting",
     ("cluster", "cluster.health"): "cluster_state",
     ("cluster", "cluster.membership"): "failure_detection gossip hostnames links probes",
     ("cluster", "cluster.nodes_conf"): "config_checks config_file",
     ("cluster", "cluster.slot_owners"): "epochs handoffs open_slots ownership releases setslot",
-    ("cluster", "cluster.state"): "changes context handoff_records history invariants markers names shards "
+    ("cluster", "cluster.state"): "changes context history invariants markers names shards "
     "term_state unsaved view",
     ("node", "node.compatibility"): "moved_modules",
     ("node.commands", "node.commands.generic"): "databases expiry keys",
@@ -138,6 +138,10 @@ PATHS = {PACKAGE + former: PACKAGE + current for former, current in RENAMED.item
 PATHS |= {
     f"shoal.{name}": f"shoal.support.{name}"
     for name in ("http_server", "lazy_dataclasses", "openssl", "text_files")
+}
+PATHS |= {
+    "shoal.cluster.followers": "shoal.cluster.durable.missing_directive",
+    "shoal.cluster.handoff_records": "shoal.cluster.state.handoff_state",
 }
 
 

@@ -15,7 +15,6 @@ from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.shared_file import SharedFile
-from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
@@ -24,6 +23,7 @@ from shoal.node.runtime.network.sockets import ListeningFailed, Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.node import CRON_SECONDS, IDLE_CRON_SECONDS, NodeRuntime
+from shoal.node.runtime.peer_task_driver import PeerTaskDriver
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
@@ -76,7 +76,7 @@ class ClusterNodeRuntime(NodeRuntime):
         machine = self._join_cluster(saved, sockets.bus)
         self.server.link_buffer = self.bus.link_buffer
         self.nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.idle_mode)
-        self.migration_driver = MigrationDriver(
+        self.peer_task_driver = PeerTaskDriver(
             self.server, self.finish_turn, self.nursery, certificates, self.append_only.appender
         )
         assert self.server.cluster is not None

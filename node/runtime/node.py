@@ -70,9 +70,9 @@ from shoal.node.server.state.effects import (
     LoadAof,
     LoadSnapshot,
     MigrateKeys,
-    MigrationEffect,
     OpenPrimaryLink,
     OpenUpstream,
+    PeerTaskEffect,
     ReadSnapshot,
     ReplaceSnapshot,
     RestartAof,
@@ -91,10 +91,10 @@ if TYPE_CHECKING:
     from shoal.node.runtime.cluster_driver import ClusterDriver
     from shoal.node.runtime.disk.boot_note import BootNote
     from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-    from shoal.node.runtime.migration_driver import MigrationDriver
     from shoal.node.runtime.network.cluster_bus import Bus
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
     from shoal.node.runtime.network.upstream_connector import UpstreamConnector
+    from shoal.node.runtime.peer_task_driver import PeerTaskDriver
 
 CRON_SECONDS = 0.1
 IDLE_CRON_SECONDS = 1.05
@@ -116,7 +116,7 @@ class NodeRuntime:
     # Only a cluster node has these parts, and the effects that they perform.
     bus: Bus
     cluster_driver: ClusterDriver
-    migration_driver: MigrationDriver
+    peer_task_driver: PeerTaskDriver
     upstream_connector: UpstreamConnector
 
     def __init__(
@@ -300,8 +300,8 @@ class NodeRuntime:
                 if self.config_saves is not None and self.server.config.appendonly:
                     self.config_saves.save_before_migrate()
                 self.migrations.begin(effect)
-            case MigrationEffect():
-                self.migration_driver.perform(effect)
+            case PeerTaskEffect():
+                self.peer_task_driver.perform(effect)
             case AppendToAof(data):
                 self.append_only.appender.append(data)
             case FsyncAof():

@@ -62,11 +62,11 @@ def join_cluster(
 
 def _apply_durable_mode(server: Server) -> None:
     assert server.cluster is not None
-    if server.cluster.machine.terms is not None and server.durable is None:
+    if server.cluster.machine.is_durable and server.durable is None:
         server.durable = DurableMode(
             server.context, server.cluster, server.replication, server.blocked, server.aof
         )
-    elif server.cluster.machine.terms is None and server.durable is not None:
+    elif not server.cluster.machine.is_durable and server.durable is not None:
         server.durable.turn_off()
         server.durable = None
 

@@ -130,8 +130,8 @@ class GateChecks:
                 return False
         if self._context.cluster is None:
             raise CommandError(LOADING)
-        if is_held := self._context.keyspace.steady_ms < self._gates.records_due_ms:
-            self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.records_due_ms, argv))
+        if is_held := self._context.keyspace.steady_ms < self._gates.shared_state_due_ms:
+            self._blocked.block(session, Blocked(BlockReason.PAUSE, self._gates.shared_state_due_ms, argv))
         return is_held
 
     def check_repair(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:

@@ -10,7 +10,7 @@ from functools import cached_property, partial
 from random import Random
 from typing import TYPE_CHECKING, cast
 
-from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import Reply
 from shoal.node.server.apply_config import (

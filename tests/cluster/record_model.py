@@ -1,4 +1,4 @@
-"""Tries every order of events in one durable shard with N = 1. See docs/internals/record.md.
+"""Tries every order of events in one durable shard with N = 1. See docs/internals/fencing.md.
 
 A node that takes no step is down or cut off, and a leader may take any node for failed. An addition to the
 record is one step, and acting on the reply is another. There is one write, at any moment.
@@ -14,8 +14,8 @@ from functools import cache
 from itertools import combinations
 from typing import NamedTuple
 
+from shoal.cluster.state.fencing_table import ShardEntry
 from shoal.cluster.state.markers import Members
-from shoal.cluster.state.record import ShardEntry
 
 COPIES, NOBODY = 2, frozenset()
 

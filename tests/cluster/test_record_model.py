@@ -1,4 +1,4 @@
-"""The rules of the cluster record keep a confirmed write in the model, and each of them is needed."""
+"""The rules of the fencing table keep a confirmed write in the model, and each of them is needed."""
 
 import pytest
 

@@ -192,7 +192,7 @@ class ClusterWorld:
     def _progress(self, host: Host) -> None:
         source = self.find(host.follows) if host.follows else None
         if source is not None and source.alive and not self.is_cut(host, source):
-            if source.offset >= host.offset and not source.view.awaiting_failover:
+            if source.offset >= host.offset and not source.view.feigns_failure:
                 host.offset, host.keys = source.offset, dict(source.keys)
             host.primary_seen_ms = self.now_ms
         facts = ev.ReplicationProgress(

@@ -10,9 +10,9 @@ from shoal.cli.diagnosis.layout import unmet_layout
 from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.topology.migrations import Migration
 from shoal.cluster.layout.planning.steps import IS_BUSY
-from shoal.cluster.state.record import Record
+from shoal.cluster.state.fencing_table import FencingTable
 from shoal.cluster.state.voter_list import VoterList
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 from tests.observing.staged import Stage
 
 
@@ -47,8 +47,10 @@ def test_a_full_target_needs_more_memory():
 
 
 def test_missing_keepers_stop_more_than_the_layout():
-    view = SimpleNamespace(nodes={}, record=Record(keepers=VoterList(groups=(frozenset(["a" * 40]),))))
-    (finding,) = unmet_layout(waiting_for(keepers.why_no_majority(view)))
+    view = SimpleNamespace(
+        nodes={}, fencing_table=FencingTable(acceptors=VoterList(groups=(frozenset(["a" * 40]),)))
+    )
+    (finding,) = unmet_layout(waiting_for(fencing.why_no_majority(view)))
     assert "no durable shard can fail over" in finding.summary
 
 

@@ -10,8 +10,8 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from shoal.cluster.slot_owners.handoffs import recorded_slots
-from shoal.cluster.state.handoff_records import YIELDING
+from shoal.cluster.slot_owners.handoffs import slots_in_stages
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE
 from tests.sim.checkers import Violation
 from tests.sim.clones.clone import WatchedClone
 from tests.sim.nodes.node import BUS_PORT, PORT, Node
@@ -299,7 +299,7 @@ class Faults:
 
         def put_back() -> None:
             is_undisturbed = pauses == world.counts["fault: pause"] and not node.cluster.save_error
-            kept = node.view.myself.shard_primary.slot_bits & ~recorded_slots(node.view, *YIELDING)
+            kept = node.view.myself.shard_primary.slot_bits & ~slots_in_stages(node.view, *PAUSED_ON_SOURCE)
             is_undisturbed &= bool(kept)  # a drained node leaves old keys to an operator
             if world.has_faults and node.process is process and node.is_responsive and is_undisturbed:
                 node.storage.write_back()  # or nodes.conf could go back to the same age

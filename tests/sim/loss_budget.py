@@ -59,4 +59,4 @@ class LossBudget(Checker):
 
 
 def _has_recovered(node: Node) -> bool:
-    return node.is_alive and node.cluster.machine.terms.is_complete
+    return node.is_alive and node.cluster.machine.durable_state.is_complete

@@ -137,7 +137,7 @@ class Options:
     spares: int = 0
     is_impatient: bool = False
     compacts_eagerly: bool = False
-    """Whether the cluster record is compacted in each epoch. Few runs have enough migrations otherwise."""
+    """Whether the fencing table is compacted in each epoch. Few runs have enough migrations otherwise."""
     gossips_pong_times: bool = False
     """Whether the nodes ping and gossip as in a large cluster. No run has enough nodes for that otherwise."""
     counts_copies: bool = True

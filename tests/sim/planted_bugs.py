@@ -97,7 +97,7 @@ def fail_over_before_catching_up(patch: MonkeyPatch) -> None:
 
 @bug("still serves", fault="isolation")
 def serve_in_a_minority(patch: MonkeyPatch) -> None:
-    patch.setattr(cluster_state, "_is_ok", lambda context: not context.view.awaiting_failover)
+    patch.setattr(cluster_state, "_is_ok", lambda context: not context.view.feigns_failure)
 
 
 # nodes.conf
@@ -153,7 +153,7 @@ def keep_shard_id_after_a_reset(patch: MonkeyPatch) -> None:
 
 @bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover="no")
 def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
-    patch.setattr(empty_restart, "start_silence_if_empty", _do_nothing)
+    patch.setattr(empty_restart, "feign_failure_if_empty", _do_nothing)
 
 
 # Fast failover

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_state import Stage
 from tests.sim import reshard
 from tests.sim.checkers.availability import RETIRE_TIMEOUTS
 from tests.sim.checkers.convergence import disagreements

@@ -63,7 +63,7 @@ def test_a_reset_replica_does_not_restart_as_a_primary_with_its_old_keys(files, 
         cluster.run(20)
         outcomes.append(restart(replica))
         if outcomes[-1] == ("replica", 0):
-            assert replica.cluster.machine.terms.marker is None, "it would pass for a complete copy"
+            assert replica.cluster.machine.durable_state.marker is None, "it would pass for a complete copy"
         if client.replies:
             break
     assert list(dict.fromkeys(outcomes)) == [("replica", 1), ("replica", 0), ("primary", 0)]

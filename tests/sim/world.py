@@ -223,7 +223,7 @@ class World(Cluster):
             for owner, name, value in (*shortcuts(self.options.tick_ms), *self._observers()):
                 patches.enter_context(patch.object(owner, name, value))
             if self.options.compacts_eagerly:
-                patches.enter_context(patch.object(compaction, "MAX_MOVES", 0))
+                patches.enter_context(patch.object(compaction, "MAX_MIGRATIONS", 0))
             if self.options.gossips_pong_times:
                 patches.enter_context(patch.object(pong_times, "MIN_NODES", 0))
             with patch.object(cluster_state, "START_DELAY_MS", 0):  # no node has been replaced yet

@@ -8,14 +8,9 @@ The rule:
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
-  alone. So it stays until the cluster record has fenced it. A cluster with nodes of Shoal 0.3 has no record.
-  There, the node's volume must seem gone instead: a new node has its hostname or its address.
+  alone. So it stays until the fencing table has fenced it. A cluster with nodes of Shoal 0.3 has no fencing
+  table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
 Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
-
-A *group* is a primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync
-replicas that are not leaving. A *draining* shard is giving away all its slots. To *release* a replica makes
-it an empty primary. A *lost* node has failed, and is *displaced* if a new node has its hostname or address.
-The *cluster record* is metadata, saved by a quorum, that fences stale nodes.
 """
 
 from __future__ import annotations
@@ -65,11 +60,11 @@ def _why_data_needs(inventory: Inventory, group: Group, node: Member, *, is_drai
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
         return f"{primary.id} {primary.status.why_ineligible}"
 
-    copies = group.in_sync if is_draining else group.copies
+    copies = group.in_sync if is_draining else group.staying_in_sync
     required = inventory.layout.replicas
     if not (primary.is_active or is_draining):
         required += 1  # one of them will replace the primary
-    if node.is_displaced:
+    if node.is_address_reused:
         required = min(required, 1)  # it holds no copy, and may block the drain that frees more nodes
     if group.has_data and len(copies) < required:
         return f"{node.id} stays until its replacement has the data"
@@ -78,9 +73,9 @@ def _why_data_needs(inventory: Inventory, group: Group, node: Member, *, is_drai
 
 def _why_quorum_needs(inventory: Inventory, group: Group, node: Member) -> Obstacle:
     """Explain why the shard's write quorum or the voters still need the node. Empty if neither does."""
-    can_skip_fencing = node.is_displaced and not inventory.has_record
+    can_skip_fencing = node.is_address_reused and not inventory.has_fencing
     if group.relies_on(node) and not can_skip_fencing:
-        needs_operator = node.is_lost and not inventory.has_record
+        needs_operator = node.is_lost and not inventory.has_fencing
         advice = ", so start that node or send CLUSTER FORGET" if needs_operator else ""
         return f"{group.primary.id} confirms no write without {node.id}{advice}"
     if node.is_needed_for_quorum:
@@ -93,7 +88,7 @@ def _hand_over(shard: Group) -> Step | Obstacle:
     primary = shard.primary
     if not primary.is_eligible:
         return f"{primary.id} {primary.status.why_ineligible}"
-    for replica in shard.copies:
+    for replica in shard.staying_in_sync:
         if replica.is_idle and replica.status.may_lead:
             return Step(Action.HAND_OVER, primary.id, replica.id)
     return f"{primary.id} stays until a replica can take over"

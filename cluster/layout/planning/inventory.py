@@ -1,8 +1,4 @@
-"""The planner's input: an immutable snapshot of the observed and the desired state. observer.py builds it.
-
-A *spare* is an empty node that waits for a place in a shard. A *leaving* node was sent CLUSTER LEAVE.
-The *keepers* are the voters that save the *cluster record*, the metadata that fences stale nodes.
-"""
+"""The planner's input: an immutable snapshot of the observed and the desired state. observer.py builds it."""
 
 from __future__ import annotations
 
@@ -28,8 +24,8 @@ class Member(NamedTuple):
     is_lost: bool = False
     """Whether the node has failed, and should be replaced."""
     is_needed_for_quorum: bool = False
-    """For an absent or leaving node: whether the voters or the record's keepers cannot do without it yet."""
-    is_displaced: bool = False
+    """For an absent or leaving node: whether the quorum for elections or for fencing still needs it."""
+    is_address_reused: bool = False
     """Whether the node is lost, and a new node has its hostname or its address."""
     is_stalled: bool = False
     """Whether the node is a replica that makes no progress, or a primary with a disk fault."""
@@ -101,7 +97,7 @@ class Group(NamedTuple):
         ]
 
     @property
-    def copies(self) -> list[Member]:
+    def staying_in_sync(self) -> list[Member]:
         """The in-sync replicas that are not leaving."""
         return [member for member in self.in_sync if member.is_active]
 
@@ -117,8 +113,8 @@ class Inventory(NamedTuple):
     """During resharding: the IDs of the shards from before it, except those whose drain has begun."""
     durable_replicas: int = 0
     """How many replicas must confirm a write. 0 without durable mode."""
-    has_record: bool = False
-    """Whether the cluster record is in force, and so can fence a replaced node."""
+    has_fencing: bool = False
+    """Whether the fencing table is in force, and so can fence a replaced node."""
     allows_data_loss: bool = False
     """The value of `cluster-allow-data-loss`."""
 

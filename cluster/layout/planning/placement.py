@@ -3,10 +3,7 @@
 Only a spare, which is an empty primary without replicas, can become a replica. If there is none, a surplus
 replica is first released from its shard, which makes it a spare.
 
-A *group* is a primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync
-replicas that are not leaving. A *draining* shard is giving away all its slots. A node is *active* unless it
-is lost (failed), stalled (not replicating, or with a disk fault) or leaving. A node is *eligible* if it is
-healthy and configured for a step, and *idle* if it is also in no migration or failover.
+Failed, stalled and leaving nodes are not active: they do not count towards the size of their shard.
 """
 
 from __future__ import annotations
@@ -158,7 +155,7 @@ def _copies_by_diversity(shard: Group) -> list[Member]:
     """Sort the shard's in-sync replicas so that each zone's first node comes before any zone's second."""
     seen = count_by_zone([shard.primary])
     rank_in_zone = {}
-    for node in shard.copies:
+    for node in shard.staying_in_sync:
         rank_in_zone[node] = seen[node.zone]
         seen[node.zone] += 1
     return sorted(rank_in_zone, key=lambda node: rank_in_zone[node])

@@ -7,9 +7,6 @@ Equal inventories give equal steps, so there is usually one actor. Two may waste
 alone: slots move by atomic migration, roles by manual failover, and a copy goes only while others exist.
 Why it ends: placement adds a missing replica, decommissioning removes a node, and resharding moves slots in
 one direction. If two actors overshoot, the result is a surplus replica, or a shard that is then drained.
-
-The *layout* is the desired numbers of shards and replicas, and the *inventory* is a snapshot of the cluster.
-An *obstacle* is the reason why some work has to wait, as a text for the operator.
 """
 
 from __future__ import annotations

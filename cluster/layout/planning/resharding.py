@@ -4,12 +4,9 @@ How it arises: an operator changes the layout. But operators also move slots by 
 Why it matters: a planner that always rebalanced the cluster would undo that work.
 The rule: slots move only to carry out a change of the layout, and only into a new shard or out of a draining
 one. A new shard gets an even share, from the largest shards. The slots of a draining one go to the smallest.
-The spec lists the shards from before the change, so any node can tell which are new. A shard also counts
-as new once its drain has begun, or it was empty. So it gets an even share if the layout keeps it after all.
-
-The *spec* is the cluster's ID and its *layout*, the desired numbers of shards and replicas. A *group* is a
-primary with its replicas, and a *shard* is a group with slots. Its `copies` are the in-sync replicas that are
-not leaving. Its `replicas` leave out the failed and stalled nodes, which `others` includes.
+The desired state lists the shards from before the change, so any node can tell which are new. A shard also
+counts as new once its drain has begun, or it was empty. So it gets an even share if the layout keeps it after
+all.
 """
 
 from __future__ import annotations
@@ -137,7 +134,7 @@ def _why_unready(inventory: Inventory, group: Group) -> Obstacle:
     for replica in group.replicas:
         if not replica.status.has_copy:
             return f"{replica.id} {replica.status.why_ineligible or 'is not in sync yet'}"
-    if not group.slots and len(group.copies) < inventory.layout.replicas:
+    if not group.slots and len(group.staying_in_sync) < inventory.layout.replicas:
         return f"the shard of {primary.id} needs another node"
     needs_absent_node = any(group.relies_on(node) for node in group.others if node not in group.replicas)
     if needs_absent_node or len(group.in_sync) < inventory.durable_replicas:

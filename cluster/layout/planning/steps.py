@@ -50,7 +50,7 @@ class Step(NamedTuple):
 
 
 class LayoutPlan(NamedTuple):
-    """The result of planning. It has neither a step nor an obstacle while the cluster matches its spec."""
+    """The result of planning. It has neither a step nor an obstacle while the cluster has its layout."""
 
     step: Step | None = None
     """The most urgent step that is possible now."""

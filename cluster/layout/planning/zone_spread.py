@@ -11,11 +11,6 @@ The rule:
 - While a zone has half of the primaries, they fail over towards a zone that has at least two fewer.
 Why it ends: no swap makes a shard less even. Each step follows a shortest path to one that makes a shard,
 or the primaries, more even.
-
-A *spare* is an empty primary, and to *release* a replica makes it one. A *free* node is a spare or a surplus
-replica. A shard's `copies` are its in-sync replicas that are not leaving. A node is *active* unless it is
-lost (failed), stalled (not replicating, or with a disk fault) or leaving. It is *idle* if it is healthy, and
-in no migration or failover.
 """
 
 from __future__ import annotations
@@ -120,8 +115,8 @@ def _most_crowded(members: Sequence[Member]) -> list[Member]:
 
 def _releasable(shard: Group) -> list[Member]:
     """Return the replicas in crowded zones that the shard could release. All must be in sync and idle."""
-    all_in_sync = shard.copies == shard.active_members[1:]
-    if not all_in_sync or not all(node.is_idle for node in shard.copies):
+    all_in_sync = shard.staying_in_sync == shard.active_members[1:]
+    if not all_in_sync or not all(node.is_idle for node in shard.staying_in_sync):
         return []
     return [node for node in _most_crowded(shard.active_members) if not shard.relies_on(node)]
 
@@ -166,7 +161,7 @@ def _release_for_swap(
     """Without a free node, release a replica of an uneven shard if swaps can bring back a better one."""
     min_copies = max(inventory.durable_replicas, 0 if inventory.allows_data_loss else 1)
     goal = dict.fromkeys(_better_zones(shard.active_members, zones), shard)
-    if not goal or len(shard.copies) <= min_copies:
+    if not goal or len(shard.staying_in_sync) <= min_copies:
         return
     (crowded_zone, most), *other_zones = count_by_zone(shard.active_members).most_common()
     if any(count == most for _, count in other_zones):
@@ -208,7 +203,7 @@ def primary_steps(inventory: Inventory) -> Iterator[Step]:
     most = counts[queue[0]]
     for zone in queue:
         for shard in (shard for shard in shards if shard.primary.zone == zone):
-            for replica in sorted(shard.copies, key=lambda node: counts[node.zone]):
+            for replica in sorted(shard.staying_in_sync, key=lambda node: counts[node.zone]):
                 if not replica.status.may_lead or replica.zone in queue:
                     continue
                 if counts[replica.zone] + 1 < most:
@@ -225,5 +220,5 @@ def _can_move_primaries(inventory: Inventory) -> bool:
         and len(count_by_zone(nodes)) >= MIN_VOTERS
         and _slots_are_stable(inventory)
         and all(node.is_idle and node.is_active for node in nodes)
-        and all(shard.copies == shard.replicas for shard in shards)
+        and all(shard.staying_in_sync == shard.replicas for shard in shards)
     )

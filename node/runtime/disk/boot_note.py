@@ -59,7 +59,7 @@ class BootNote:
 
     def tick(self) -> None:
         server, now_ms = self._server, self._server.keyspace.steady_ms
-        state = server.cluster.machine.terms if server.cluster is not None else None
+        state = server.cluster.machine.durable_state if server.cluster is not None else None
         if state is None or not (state.is_complete and server.aof.has_all_writes and self._boot_id):
             self._delete()
         elif state.marker is not None and state.marker != self._marker and self._may_write(now_ms):

@@ -55,7 +55,7 @@ class PostponedCommands:
     def _time_out(self, session: Session, reply: Reply) -> Reply:
         """The reply says only that the client got nothing, so durable mode need not confirm it."""
         cluster = self._context.cluster
-        if cluster is not None and cluster.terms is not None:
+        if cluster is not None and cluster.is_durable:
             session.skip_confirmation()
         return reply
 

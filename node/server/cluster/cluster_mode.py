@@ -5,8 +5,7 @@ disk, and passes the rest to `apply`. So a change of role waits for nodes.conf t
 does.
 
 An *effect* is an action that the machine requests. The *gates* are the flags that are checked before a
-command runs. An *open* slot is marked as migrating or importing. `machine.terms` exists only in durable mode,
-where writes wait for replicas.
+command runs. An *open* slot is marked as migrating or importing.
 A *turn* is one iteration of the event loop.
 """
 
@@ -248,13 +247,13 @@ class ClusterMode:
         self.view_version += 1
         self._reports.clear()
         keyspace = self._context.keyspace
-        was_durable = self.machine.terms is not None
+        was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
         if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:
             effects.remove(ResetDataset())
             self._replication.discard_dataset()
             self.has_obsolete_files = True
-        if was_durable != (self.machine.terms is not None):
+        if was_durable != (self.machine.is_durable):
             self.on_durable_mode_changed()
         if isinstance(event, (Tick, MessageReceived)):
             self._show_layout_in_force()
@@ -296,9 +295,9 @@ class ClusterMode:
     def _show_layout_in_force(self) -> None:
         """Copy the cluster's current layout to the directive, for CONFIG GET and CONFIG REWRITE."""
         config = self._context.config
-        spec = self.view.spec
-        if spec is not None and config.cluster_layout not in (None, spec.layout):
-            config.cluster_layout = spec.layout
+        desired = self.view.desired_state
+        if desired is not None and config.cluster_layout not in (None, desired.layout):
+            config.cluster_layout = desired.layout
 
     def request(self, request: AdminRequest) -> Reply:
         """Handle an operator's request. The reply is sent after all of its effects."""
@@ -309,7 +308,7 @@ class ClusterMode:
         if isinstance(request, SetSlotMigrating | SetSlotNode):
             check_no_database_stays(self._context, self.view, request)
         is_setslot_on_primary = isinstance(request, SetSlot) and self.view.myself.is_primary
-        is_durable = self.machine.terms is not None
+        is_durable = self.machine.is_durable
         if not is_setslot_on_primary or is_durable:
             self.report_progress()  # SETSLOT needs no offset, and would cost two steps under load
         if isinstance(request, SetSlotMigrating) and is_durable:
@@ -460,7 +459,7 @@ class ClusterMode:
         SETSLOT is paused like a write, and replicas see changes from the bus themselves.
         """
         stream = self._replication.stream
-        is_readable = self.machine.terms is not None or all(
+        is_readable = self.machine.is_durable or all(
             replica.knows_open_slots or replica.wants_snapshot_only for replica in stream.attached
         )
         if not stream.is_recording or stream.is_frozen or not is_readable:

@@ -60,7 +60,8 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     settings.has_secret = bool(config.cluster_secret)
     settings.listens_on_ipv4 = not config.bind or any(":" not in address for address in config.bind)
     settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
-    settings.replicas_vote |= settings.keeps_layout  # or a layout of one or two shards could not fail over
+    # Otherwise a layout of one or two shards could not fail over.
+    settings.replicas_vote |= settings.runs_layout_controller
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority
     tcp_port = config.cluster_announce_port
     tls_port = config.cluster_announce_tls_port

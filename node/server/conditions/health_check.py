@@ -84,9 +84,9 @@ def unsaved(server: ServerParts) -> HealthChanged:
     confirm writes.
     """
     assert server.cluster is not None
-    terms = server.cluster.machine.terms
+    durable = server.cluster.machine.durable_state
     may_confirm = server.replication.markers.may_confirm and not server.gates.cannot_confirm
-    if terms is None or (terms.leading is not None and may_confirm):
+    if durable is None or (durable.leading is not None and may_confirm):
         return HealthChanged(Health.UNSAVED)
     why = f"durable mode needs nodes.conf, which it cannot save: {server.cluster.save_error}"
     return HealthChanged(Health.UNSAVED, why)
@@ -115,7 +115,7 @@ def _cut_off(server: ServerParts, why: str) -> HealthChanged:
     should_serve = view.myself.owns_slots and view.state_ok and view.has_heard_from_majority()
     if not should_serve:
         return HEALTHY
-    return HealthChanged(Health.CUT_OFF, why, is_unlinked=_is_unlinked(server))
+    return HealthChanged(Health.CUT_OFF, why, has_no_linked_replica=_is_unlinked(server))
 
 
 def _is_unlinked(server: ServerParts) -> bool:

@@ -61,7 +61,7 @@ def outside_remedy(server: ServerParts, cluster: ClusterMode) -> str:
     if cluster.machine.is_excluded_from_discovery:
         return f"To let it join, {_START_EMPTY}."
     remedy = "Remove that obstacle. The node then bootstraps a cluster, or joins one, by itself."
-    if cluster.view.spec is not None or cluster.view.promises.plans:
+    if cluster.view.is_self_managing or cluster.view.promises.plans:
         remedy += " If the nodes that it waits for are gone for good, send it CLUSTER RESET HARD."
     return remedy
 
@@ -155,8 +155,8 @@ def no_primary(server: ServerParts, cluster: ClusterMode) -> str:
 @in_cluster
 def recovering(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a durable node whose restart may have lost writes that it had confirmed."""
-    terms = cluster.machine.terms
-    return "may lack confirmed writes" if terms is not None and terms.is_recovering else ""
+    durable = cluster.machine.durable_state
+    return "may lack confirmed writes" if durable is not None and durable.is_recovering else ""
 
 
 @in_cluster
@@ -182,10 +182,10 @@ def cannot_keep_copy(server: ServerParts) -> str:
 @in_cluster
 def no_term(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a primary or a candidate that has been trying to win a durable term for some time."""
-    terms = cluster.machine.terms
-    if terms is None or not terms.obstacle:
+    durable = cluster.machine.durable_state
+    if durable is None or not durable.obstacle:
         return ""
-    return f"cannot lead its shard in durable mode: {terms.obstacle}"
+    return f"cannot lead its shard in durable mode: {durable.obstacle}"
 
 
 def in_doubt(server: ServerParts) -> str:
@@ -248,8 +248,10 @@ def crash_loop(server: ServerParts) -> str:
 
 @in_cluster
 def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
-    """Report that most *keepers* are unreachable: the nodes that save the metadata to fence stale nodes."""
-    return "" if cluster.machine.reaches_keepers else "reaches no quorum of the cluster record's keepers"
+    """Report that most acceptors of the fencing table are unreachable."""
+    return (
+        "" if cluster.machine.reaches_fencing_quorum else "reaches no quorum of the cluster record's keepers"
+    )
 
 
 @in_cluster

@@ -10,15 +10,15 @@ from shoal.node.server.conditions.condition import ServerParts
 
 def awaited_members(server: ServerParts) -> frozenset[str]:
     """Return the nodes that keep this one from leading its durable shard. They may have newer writes."""
-    terms = server.cluster.machine.terms if server.cluster is not None else None
-    return terms.awaited if terms is not None else frozenset()
+    durable = server.cluster.machine.durable_state if server.cluster is not None else None
+    return durable.awaited if durable is not None else frozenset()
 
 
-def unreachable_keepers(server: ServerParts) -> frozenset[str]:
-    """Return the failed or unknown *keepers*: the nodes that save the metadata to fence stale nodes."""
+def unreachable_acceptors(server: ServerParts) -> frozenset[str]:
+    """Return the acceptors of the fencing table that are failing or unknown."""
     assert server.cluster is not None
     view = server.cluster.view
-    return view.record.keepers.ids - {node.id for node in view.nodes.values() if node.is_working}
+    return view.fencing_table.acceptors.ids - {node.id for node in view.nodes.values() if node.is_working}
 
 
 def stalled_replicas(server: ServerParts) -> list[str]:

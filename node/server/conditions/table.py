@@ -38,7 +38,7 @@ CONDITIONS = (
     Condition("no-contact", Stops.ROLLOUT, messages.no_contact, _START_NODES),
     (CATCHING_UP := Condition(
         "catching-up", Stops.KEYS, "catching up with the shared state", messages.catching_up_remedy,
-        when=lambda g: g.awaits_records and not g.loading, health=health.catching_up)),
+        when=lambda g: g.awaits_shared_state and not g.loading, health=health.catching_up)),
 
     Condition("no-primary", Stops.ROLLOUT, messages.no_primary, _START_NODES, when=lambda g: g.is_primary),
     Condition(
@@ -113,10 +113,10 @@ CONDITIONS = (
     Condition(
         "not-sharing", Stops.BACKGROUND, messages.not_sharing,
         f"{messages.PEER_LOGIN} Then repeat the change.",
-        when=lambda g: g.shares_state and not g.awaits_records),
+        when=lambda g: g.shares_state and not g.awaits_shared_state),
     Condition(
         "no-record-quorum", Stops.BACKGROUND, messages.no_record_quorum, _START_NODES,
-        nodes=subjects.unreachable_keepers),
+        nodes=subjects.unreachable_acceptors),
     Condition(
         "crash-loop", Stops.BACKGROUND, messages.crash_loop, "Read that node's log.",
         nodes=subjects.crash_looping_peers),

@@ -1,6 +1,6 @@
 """Decides whether a command's reply must wait for confirmation, and whether it needs a marker of its own.
 
-A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it.
 """
 

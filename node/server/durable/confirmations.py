@@ -1,12 +1,12 @@
 """A primary's markers: sends them, counts their acknowledgments and keeps the members up to date.
 
-A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it.
 
 The *members* are the shard's nodes that count for quorums, like a Raft configuration. Each marker names them.
 A *write quorum* is the primary and `cluster-durable-replicas` other members. A *takeover quorum* elects the
-leader of a term, and overlaps with every write quorum. The *cluster record* is metadata that a quorum of the
-whole cluster saves. A node that lacks the marker in it may not lead.
+leader of a term, and overlaps with every write quorum. A node that lacks the marker in the cluster's fencing
+table may not lead.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.durable.terms import nodes_in_shard
 from shoal.cluster.effects import Level
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.markers import Marker, Members, Term
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
-from shoal.cluster.voters import keepers
+from shoal.cluster.voters import fencing
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -172,24 +172,24 @@ class Confirmations(Tally):
     def _excuse_removed_members(self, state: TermState) -> None:
         """Update which members a write quorum must wait for.
 
-        Without the cluster record, we trust the operator that a removed member will not return.
+        Without the fencing table, we trust the operator that a removed member will not return.
         """
         self._in_shard = nodes_in_shard(self._view, state)
-        if self._marker is not None and keepers.is_in_force(self._view):
+        if self._marker is not None and fencing.is_in_force(self._view):
             self._in_shard |= self._marker.ids
 
     def marker_to_record(self, state: TermState) -> Marker | None:
         """The first marker with the current term and members, once it has as many copies as a write needs.
 
-        The record fences every node that lacks it. So other replicas count only in place of members that
-        have failed or stalled.
+        The fencing table fences every node that lacks it. So other replicas count only in place of members
+        that have failed or stalled.
         """
         marker = self._marker
         nodes = self._view.nodes
         at = self._members_changed_at
-        if marker is None or self._view.spec is None or marker.term != state.leading:
+        if marker is None or not self._view.is_self_managing or marker.term != state.leading:
             return None
-        if state.copied is not None and state.copied.position == (marker.term, at):
+        if state.replicated_marker is not None and state.replicated_marker.position == (marker.term, at):
             return None
         holders = self._holders(marker, at)
         in_shard = nodes_in_shard(self._view, state)
@@ -199,7 +199,7 @@ class Confirmations(Tally):
             has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
             if not (
                 members.is_write_quorum(holders, in_shard)
-                or (has_stand_ins and keepers.is_in_force(self._view))
+                or (has_stand_ins and fencing.is_in_force(self._view))
             ):
                 return None
         return marker._replace(sequence=at)
@@ -211,7 +211,7 @@ class Confirmations(Tally):
         Why it matters: a takeover quorum of the old members need not overlap with a write quorum of the new.
         The rule: first a marker names both, and every quorum must be one of both. Once a write quorum has it,
         no node with an older marker can win a term. Only then does a marker name the new members alone.
-        A marker that is agreed in the cluster record has the same effect, and needs none of the old members.
+        A marker that is agreed in the fencing table has the same effect, and needs none of the old members.
         If too many of the new members have failed or left, the change is undone.
 
         Source: joint consensus, in Ongaro and Ousterhout's Raft paper (2014).
@@ -222,7 +222,7 @@ class Confirmations(Tally):
         self._excuse_removed_members(state)
         holders = self._holders(marker, self._members_changed_at)
         position = marker.term, self._members_changed_at
-        is_recorded = state.recorded is not None and state.recorded.position == position
+        is_recorded = state.agreed_marker is not None and state.agreed_marker.position == position
         if not (is_recorded or self._is_quorum(marker, holders)):
             return
         current = marker.members[-1]
@@ -254,8 +254,12 @@ class Confirmations(Tally):
         in_sync = working - self._stalled - {state.detached}
         if len(in_sync) >= self._copies - 1:
             ids.discard(state.detached)
-            spec = self._view.spec
-            if spec is not None and len(in_sync) >= spec.layout.replicas and keepers.is_in_force(self._view):
+            desired = self._view.desired_state
+            if (
+                desired is not None
+                and len(in_sync) >= desired.layout.replicas
+                and fencing.is_in_force(self._view)
+            ):
                 ids -= self._stalled  # a takeover quorum would otherwise need one of them
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
         surplus = max(len(ids) - (2 * self._copies - 1), 0)

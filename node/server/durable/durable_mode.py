@@ -1,6 +1,6 @@
 """Ends each turn in durable mode: sends a marker, holds and releases replies, and sets the gates.
 
-A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it. A *turn* is one iteration of the event loop, and a *gate* is a check before a
 command runs.
 
@@ -79,7 +79,7 @@ class DurableMode:
 
     @property
     def state(self) -> TermState:
-        state = self._cluster.machine.terms
+        state = self._cluster.machine.durable_state
         assert state is not None
         return state
 
@@ -157,7 +157,7 @@ class DurableMode:
         A replica only reconnects if it has promised a new term, because its primary may not lead that.
         """
         context = self._context
-        if self._cluster.machine.terms is None:
+        if not self._cluster.machine.is_durable:
             return False
         self._follow_role()
         confirmations = self.confirmations

@@ -1,6 +1,6 @@
 """Keeps clients' output until the marker that it depends on is confirmed.
 
-A *marker* is a record in the replication stream that numbers the writes before it. It is *confirmed* once a
+A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
 write quorum has applied it.
 """
 

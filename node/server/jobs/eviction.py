@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster.effects import Level
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.history import EVICTS_FOR_SLOTS, Kind, Tag
 from shoal.node.dataset.eviction.victims import victims
 from shoal.node.dataset.keyspace_state import NO_LIMIT

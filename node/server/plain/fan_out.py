@@ -48,7 +48,7 @@ def unrestricted_upstreams(resp: int, *, is_shared: bool = False) -> UpstreamSet
 def members(forwarding: Forwarding) -> list[Node]:
     """Return the cluster's nodes, or none until this node has caught up with the cluster's ACL users."""
     cluster = forwarding.context.cluster
-    if cluster is None or forwarding.context.gates.awaits_records:
+    if cluster is None or forwarding.context.gates.awaits_shared_state:
         return []
     return [node for node in cluster.view.nodes.values() if not node.handshake]
 

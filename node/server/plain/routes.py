@@ -51,7 +51,7 @@ class Routes:
         if cluster is None:
             return False
         self.is_single_shard = self._context.config.cluster_single_shard and bool(sole_owner(cluster.view))
-        if self._context.gates.awaits_records:
+        if self._context.gates.awaits_shared_state:
             return False
         nodes = [node for node in cluster.view.nodes.values() if node.owns_slots]
         own = cluster.view.myself.shard_primary

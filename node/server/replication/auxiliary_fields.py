@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.handoff_records import HANDOFFS_FIELD, format_handoffs
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, format_handoffs
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE
 from shoal.node.server.config.versions import REDIS_VERSION

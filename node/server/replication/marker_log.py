@@ -46,7 +46,7 @@ class MarkerLog:
     def promised(self) -> Term | None:
         """The only term in which this node may replicate. None without durable mode."""
         cluster = self._context.cluster
-        return None if cluster is None or cluster.terms is None else cluster.view.promised_term
+        return None if cluster is None or not cluster.is_durable else cluster.view.promised_term
 
     @property
     def persistence(self) -> Persistence:

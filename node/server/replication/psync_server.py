@@ -98,8 +98,8 @@ class PsyncServer:
             cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
         ):
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
-        if cluster is not None and cluster.terms is not None:
-            self._check_term(replica, cluster.terms.leading)
+        if cluster is not None and cluster.durable_state is not None:
+            self._check_term(replica, cluster.durable_state.leading)
         if expected and replica.cluster_databases < (databases := self._context.config.cluster_databases):
             # Its SELECT would fail, and the following writes would go to another database.
             raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
@@ -219,7 +219,7 @@ class PsyncServer:
 
     @property
     def _sends_markers(self) -> bool:
-        return self._context.cluster is not None and self._context.cluster.terms is not None
+        return self._context.cluster is not None and self._context.cluster.is_durable
 
     def _enforce_limits(self, replica: Replica, steady_ms: int) -> None:
         context, config = self._context, self._context.config

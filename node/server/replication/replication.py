@@ -8,7 +8,7 @@ from itertools import count
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
-from shoal.cluster.state.handoff_records import HANDOFFS_FIELD
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD
 from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas

@@ -80,7 +80,7 @@ class Stamps:
     @property
     def _is_stamping(self) -> bool:
         cluster = self._context.cluster
-        if cluster is None or (cluster.view.spec is None and cluster.terms is None):
+        if cluster is None or (not cluster.view.is_self_managing and not cluster.is_durable):
             return False
         return self._stream.is_origin and cluster.view.myself.owns_slots
 
@@ -91,7 +91,9 @@ class Stamps:
             self._inherited = self._last_marker
         if cluster is None or not self._is_stamping or self._stream.is_frozen:
             return
-        if cluster.view.refuses_psync or (cluster.terms is not None and cluster.terms.leading is None):
+        if cluster.view.refuses_psync or (
+            cluster.durable_state is not None and cluster.durable_state.leading is None
+        ):
             return
         may_lack_writes = self._is_from_files or self._is_ahead_of_primary
         if may_lack_writes and timeline.stamp and (is_promotion or not self._has_gap):

@@ -219,21 +219,21 @@ class MigrateKeys:
         return [moving.key for moving in self.keys]
 
 
-class MigrationEffect:
-    """The base class of the effects of atomic slot migrations."""
+class PeerTaskEffect:
+    """An effect of the tasks that use other nodes' client ports: migrations, queries and the shared state."""
 
 
-class AdvanceMigrations(MigrationEffect):
-    """Call `SlotMigrations.advance` soon, in a turn of its own."""
+class AdvancePeerTasks(PeerTaskEffect):
+    """Let those tasks take their next steps soon, in a turn of their own."""
 
 
-class FsyncAofInBackground(MigrationEffect):
-    """Fsync the AOF whatever `appendfsync` says, and then advance the migrations."""
+class FsyncAofInBackground(PeerTaskEffect):
+    """Fsync the AOF whatever `appendfsync` says, and then advance the tasks."""
 
 
 @dataclass(frozen=True, slots=True)
-class OpenPeerLink(MigrationEffect):
-    """Connect to another node. Report each event to `PeerLinks.by_id[link]`, and advance the migrations."""
+class OpenPeerLink(PeerTaskEffect):
+    """Connect to another node. Report each event to `PeerLinks.by_id[link]`, and advance the tasks."""
 
     link: int
     host: str
@@ -241,7 +241,7 @@ class OpenPeerLink(MigrationEffect):
 
 
 @dataclass(frozen=True, slots=True)
-class SendToPeer(MigrationEffect):
+class SendToPeer(PeerTaskEffect):
     """Queue bytes on this connection, even if it is not established yet."""
 
     link: int
@@ -249,7 +249,7 @@ class SendToPeer(MigrationEffect):
 
 
 @dataclass(frozen=True, slots=True)
-class ClosePeerLink(MigrationEffect):
+class ClosePeerLink(PeerTaskEffect):
     """Close this connection, or stop trying to make it."""
 
     link: int
@@ -298,7 +298,7 @@ ServerEffect: TypeAlias = (
     | SendToPrimary
     | ClosePrimaryLink
     | MigrateKeys
-    | MigrationEffect
+    | PeerTaskEffect
     | OpenUpstream
     | CloseUpstream
 )

@@ -125,9 +125,9 @@ class Gates:
     """When this node last stopped being the primary of a single shard."""
 
     shares_state = False
-    awaits_records = False
+    awaits_shared_state = False
     """Whether this node may have missed changes of the shared state."""
-    records_due_ms = 0
+    shared_state_due_ms = 0
     """Until then, commands wait for those changes."""
 
     interceptor: Interceptor | None = None

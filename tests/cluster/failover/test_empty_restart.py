@@ -30,12 +30,12 @@ def test_a_primary_that_restarts_empty_does_not_wipe_its_replica() -> None:
     world.run(2000)
     assert replica.keys == {0: 1} and primary.keys == {0: 1}
     as_primary = takewhile(lambda effect: not isinstance(effect, fx.FollowPrimary), primary.log)
-    assert fx.ClusterStateChanged(ok=True) not in as_primary and not primary.view.awaiting_failover
+    assert fx.ClusterStateChanged(ok=True) not in as_primary and not primary.view.feigns_failure
 
 
 def test_an_empty_primary_is_silent_while_it_waits() -> None:
     stage = Stage(A, keys={}, connected=False)
-    assert stage.view.awaiting_failover and not stage.view.state_ok
+    assert stage.view.feigns_failure and not stage.view.state_ok
     stage.receive(B, stage.ping(B))
     assert not stage.emitted(fx.Send)
 
@@ -67,9 +67,9 @@ def test_it_makes_a_quiet_replica_reconnect_before_it_gives_up() -> None:
     for _ in range(10):
         stage.receive(D, stage.ping(D, replication_offset=10))
         stage.wait(3 * TIMEOUT_MS)
-        assert len(closed_inbound_links(stage)) == 1 and stage.view.awaiting_failover
+        assert len(closed_inbound_links(stage)) == 1 and stage.view.feigns_failure
     stage.wait(2 * TIMEOUT_MS)
-    assert not stage.view.awaiting_failover
+    assert not stage.view.feigns_failure
 
 
 @pytest.mark.slow
@@ -105,9 +105,9 @@ def test_an_empty_primary_at_a_new_address_follows_its_successor_without_waiting
 def test_an_empty_primary_serves_if_nobody_replaced_it_in_time() -> None:
     stage = Stage(A, keys={}, connected=False)
     stage.wait(4999)
-    assert stage.view.awaiting_failover
+    assert stage.view.feigns_failure
     stage.wait(1)
-    assert not stage.view.awaiting_failover and {c.node for c in stage.emitted(fx.Connect)} == {B, C, D, E}
+    assert not stage.view.feigns_failure and {c.node for c in stage.emitted(fx.Connect)} == {B, C, D, E}
 
 
 def test_a_whole_cluster_that_restarts_empty_does_not_wait() -> None:
@@ -124,16 +124,16 @@ def test_a_whole_cluster_that_restarts_empty_does_not_wait() -> None:
 
 def test_an_empty_primary_without_replicas_does_not_wait() -> None:
     stage = Stage(B, keys={})
-    assert not stage.view.awaiting_failover
+    assert not stage.view.feigns_failure
 
 
 def test_links_with_unanswered_pings_are_closed_when_the_silence_ends() -> None:
     stage = Stage(A, keys={}, connected=False)
     stage.receive(B, stage.ping(B))
-    assert stage.view.awaiting_failover
+    assert stage.view.feigns_failure
     inbound = [link for link in stage.view.links if link < 0]
     stage.wait(5000)
-    assert not stage.view.awaiting_failover
+    assert not stage.view.feigns_failure
     assert inbound
     assert closed_inbound_links(stage) == inbound
     assert not [link for link in stage.view.links if link < 0]

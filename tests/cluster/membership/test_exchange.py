@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.layout import specs, statuses
+from shoal.cluster.layout import desired_states, statuses
 from shoal.cluster.settings import Layout
+from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.spec import Spec
 from tests.cluster.stage import STANDARD, A, Stage, member
 
 SECONDS = 12
@@ -18,9 +18,9 @@ SECONDS = 12
 def test_the_retries_of_a_node_do_not_grow_with_the_cluster(extra_nodes):
     replicas = [member(f"f{number:039x}", A) for number in range(1, extra_nodes + 1)]
     stage = Stage(A, (*STANDARD, *replicas), node_timeout_ms=60_000)
-    stage.view.spec = Spec(Term(1, A), A, Layout(3, 1))
+    stage.view.desired_state = DesiredState(Term(1, A), A, Layout(3, 1))
     stage.wait(1000)
     stage.wait(SECONDS * 1000)
-    for subject in (specs, statuses):
+    for subject in (desired_states, statuses):
         retries = [packet for packet in stage.sent(Module) if packet.module == subject.MODULE_ID]
         assert 0 < len(retries) <= 10 * SECONDS

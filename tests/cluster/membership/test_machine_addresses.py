@@ -45,7 +45,7 @@ def test_one_round_of_meet_heals_a_cluster_restarted_empty_at_new_addresses(
     for host in hosts:
         asker, met = (hosts[hub], host) if hub_asks else (host, hosts[hub])
         assert asker.ask(ev.Meet(met.ip, PORT)) == "OK"
-    world.until(lambda: not any(host.view.awaiting_failover for host in hosts), 3 * TIMEOUT_MS)
+    world.until(lambda: not any(host.view.feigns_failure for host in hosts), 3 * TIMEOUT_MS)
     world.until(lambda: all(host.view.state_ok and knows_all(host) for host in hosts), 5 * TIMEOUT_MS)
     assert all(len(host.view.nodes) == 6 and has_converged(host, hosts) for host in hosts)
 

@@ -264,7 +264,7 @@ def test_a_light_publish_goes_only_to_nodes_that_support_it_and_know_us() -> Non
 def test_a_shoal_node_gets_light_headers_before_it_has_shown_that_it_knows_us(pongs: int) -> None:
     stage = Stage(B)
     peer = stage.view.nodes[A]
-    peer.knows_us, peer.light_header_publish, peer.counts_absence = False, True, True
+    peer.knows_us, peer.light_header_publish, peer.tracks_data_age = False, True, True
     peer.link.pongs = pongs
     for is_light in (pongs > 0, True):
         stage.step(ev.PublishToCluster([(b"news", b"hello")]))

@@ -55,5 +55,5 @@ def test_a_time_counts_only_without_a_doubt(doubt):
 def test_only_shoal_gets_the_times(monkeypatch, is_shoal):
     monkeypatch.setattr(pong_times, "MIN_NODES", 2)
     view = Stage(A).view
-    view.nodes[B].counts_absence = is_shoal
+    view.nodes[B].tracks_data_age = is_shoal
     assert (pong_times.build(view, view.nodes[B]) is not None) == is_shoal

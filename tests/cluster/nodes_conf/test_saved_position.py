@@ -4,7 +4,7 @@ import pytest
 
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.markers import Persistence, SavedPosition, Term
-from shoal.cluster.state.term_state import Status
+from shoal.cluster.state.term_state import TermStatus
 
 ID = "a" * 40
 TERM = Term(3, ID)
@@ -36,4 +36,4 @@ def test_a_damaged_position_is_an_error():
 
 
 def test_a_status_without_the_last_field_is_from_a_node_with_the_directive():
-    assert Status.decode(f"{ID} {TERM} {TERM} 57 {ID} 111".encode()).has_directive
+    assert TermStatus.decode(f"{ID} {TERM} {TERM} 57 {ID} 111".encode()).has_directive

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import MessageFlag, Ping
-from shoal.cluster.state import handoff_records as records
+from shoal.cluster.state import handoff_state as records
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import B, C, Stage, member
 
@@ -23,7 +23,7 @@ def with_record(node, stage, peer, *, owner):
     while not scene.view.state_ok:
         scene.wait(100)
         scene.pongs(peer)
-    scene.step(ev.RecordHandoff(records.Handoff(NAME, stage, 1, peer, "", epoch=1)))
+    scene.step(ev.SaveHandoff(records.Handoff(NAME, stage, 1, peer, "", epoch=1)))
     return scene
 
 

@@ -7,15 +7,15 @@ from random import Random
 
 import pytest
 
+from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.layout.hello import Hello, Phase
-from shoal.cluster.layout.specs import SpecNotice
 from shoal.cluster.settings import Layout, Seed
 from shoal.cluster.state.bootstrap_plans import BootstrapPlan, Endpoint, Promises
+from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.spec import Spec
 
 A, B, LAYOUT = "a" * 40, "b" * 40, Layout(1, 1)
-SPEC = Spec(Term(2, A), "c" * 40, LAYOUT)
+SPEC = DesiredState(Term(2, A), "c" * 40, LAYOUT)
 PLAN = BootstrapPlan(
     Term(2, A), "c" * 40, LAYOUT, (Endpoint(A, "::1", 1, 2, 0), Endpoint(B, "host.example", 3, 4, 5))
 )
@@ -23,7 +23,7 @@ ADDRESSES, PROMISES = frozenset({Seed("::1", 2), Seed("10.0.0.1", 4)}), Promises
 MESSAGES = [
     Hello(Phase.EMPTY, None, LAYOUT, "zone", False, ADDRESSES, PROMISES, PLAN, "it waits", ("::1", "a", "b")),
     Hello(Phase.MEMBER, SPEC, None, "", True, None, Promises(), None, ""),
-    SpecNotice(B, SPEC, A),
+    LayoutNotice(B, SPEC, A),
 ]
 
 

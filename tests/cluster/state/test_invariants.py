@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.fencing_table import FencingTable, MigrationEntry
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.invariants import check
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.record import Move, Record
 from shoal.cluster.state.view import ClusterView, Node, Roster
 from shoal.cluster.state.voter_list import VoterList
 
@@ -32,11 +32,18 @@ def test_a_wrong_route_is_found(slot: int, owner: str | None, problem: str) -> N
 @pytest.mark.parametrize(
     ("parts", "problem"),
     [
-        ({"awaiting_failover": True}, "would let it copy my data"),
+        ({"feigns_failure": True}, "would let it copy my data"),
         ({"cached_roster": Roster((), 0)}, "the roster is stale"),
         ({"voters": VoterList(Term(1, "a"))}, "the voters were written"),
-        ({"record": Record(keepers=VoterList(Term(1, "a")))}, "the keepers were written"),
-        ({"record": Record(moves=(Move(2, 0, "", 0b11), Move(1, 0, "", 0b1)))}, "two latest migrations"),
+        ({"fencing_table": FencingTable(acceptors=VoterList(Term(1, "a")))}, "the acceptors were written"),
+        (
+            {
+                "fencing_table": FencingTable(
+                    migrations=(MigrationEntry(2, 0, "", 0b11), MigrationEntry(1, 0, "", 0b1))
+                )
+            },
+            "two latest migrations",
+        ),
         ({"importing": {0: Node("b")}, "importing_bits": 1}, "open towards a forgotten node"),
         ({"handoffs": {"h": Handoff("h", Stage.LEAVING, 1, "b", "", epoch=1)}}, "beyond the current epoch"),
     ],

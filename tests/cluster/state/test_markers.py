@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.cluster.state.markers import Marker, Members, Term, parse_marker
-from shoal.cluster.state.term_state import Status
+from shoal.cluster.state.term_state import TermStatus
 
 IDS = [letter * 40 for letter in "abcde"]
 A, B = IDS[:2]
@@ -43,5 +43,5 @@ def test_a_malformed_marker_is_refused(text):
 
 @given(ids, terms, st.tuples(terms, numbers), members, st.tuples(*[st.booleans()] * 3))
 def test_a_status_survives_the_bus(shard, promised, position, members, flags):
-    status = Status(shard, promised, position, members.ids, *flags)
-    assert Status.decode(status.encode() + b" later-field") == status
+    status = TermStatus(shard, promised, position, members.ids, *flags)
+    assert TermStatus.decode(status.encode() + b" later-field") == status

@@ -1,4 +1,4 @@
-"""The cluster record merges in any order and survives as text. So do the messages that changed with it."""
+"""The fencing table merges in any order and survives as text. So do the messages that changed with it."""
 
 from __future__ import annotations
 
@@ -10,25 +10,33 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cluster.layout.specs import SpecNotice
+from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.desired_state import DesiredState
+from shoal.cluster.state.fencing_table import (
+    EMPTY_TABLE,
+    FencingTable,
+    MigrationEntry,
+    ShardEntry,
+    Watermark,
+    floor_at,
+    parse_fencing_table,
+)
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.record import NO_RECORD, Move, Record, ShardEntry, Watermark, floor_at, parse_record
-from shoal.cluster.state.spec import Spec
 from tests.cluster.state.sample_record import KEEPERS, RECORD, TERM, A, B
 
 ids, numbers = st.sampled_from([A, B]), st.integers(1, 2)  # few values, so that ties are common
 terms = st.builds(Term, numbers, ids)
 entries = st.builds(ShardEntry, terms, st.tuples(st.just(TERM), numbers), st.frozensets(ids))
-moves = st.builds(Move, numbers, numbers, st.sampled_from(["", A]), st.integers(1, 15))
+moves = st.builds(MigrationEntry, numbers, numbers, st.sampled_from(["", A]), st.integers(1, 15))
 moves |= st.builds(floor_at, numbers)
 additions = st.builds(
-    Record, st.dictionaries(ids, entries), st.tuples(moves), numbers, st.sampled_from(KEEPERS), terms
+    FencingTable, st.dictionaries(ids, entries), st.tuples(moves), numbers, st.sampled_from(KEEPERS), terms
 )
-records = st.lists(additions, max_size=2).map(lambda parts: reduce(Record.merge, parts, NO_RECORD))
+records = st.lists(additions, max_size=2).map(lambda parts: reduce(FencingTable.merge, parts, EMPTY_TABLE))
 
 
 @pytest.mark.slow
@@ -44,17 +52,17 @@ def test_copies_merge_in_any_order_and_any_number_of_times(first, second, third)
 @pytest.mark.slow
 @given(st.lists(moves))
 def test_each_slot_keeps_its_greatest_move(added):
-    record = reduce(Record.merge, (Record(moves=(move,)) for move in added), NO_RECORD)
+    record = reduce(FencingTable.merge, (FencingTable(migrations=(move,)) for move in added), EMPTY_TABLE)
     for bit in (1, 2, 4, 8):
         greatest = sorted(move[:3] for move in added if move.slots & bit)[-1:]
-        assert [move[:3] for move in record.moves if move.slots & bit] == greatest
+        assert [move[:3] for move in record.migrations if move.slots & bit] == greatest
 
 
 @given(st.lists(moves), st.integers(1, 3), st.integers(1, 15))
 def test_a_floor_allows_no_stale_claim_and_changes_nothing_for_later_handoffs(added, floor_epoch, slots):
-    record = reduce(Record.merge, (Record(moves=(move,)) for move in added), NO_RECORD)
-    compacted = record.merge(Record(moves=(floor_at(floor_epoch),)))
-    assert all(move.epoch >= floor_epoch for move in compacted.moves)
+    record = reduce(FencingTable.merge, (FencingTable(migrations=(move,)) for move in added), EMPTY_TABLE)
+    compacted = record.merge(FencingTable(migrations=(floor_at(floor_epoch),)))
+    assert all(move.epoch >= floor_epoch for move in compacted.migrations)
     assert compacted.includes(record), "an agreement that is under way must still complete"
     for epoch, config_epoch, peer_shard, ignored in product(range(4), range(3), ("", A, B), ("", A)):
         claim = Handoff(A, Stage.ACCEPTED, slots, B, peer_shard, epoch), config_epoch, ignored
@@ -80,7 +88,7 @@ def test_a_forgotten_member_stays_out_until_a_later_marker_names_it():
 @given(records)
 def test_a_record_is_one_word_and_is_read_back_also_with_the_parts_of_a_later_version(record):
     (word,) = str(record).split()
-    assert parse_record(word) == parse_record(f"{word};more") == record
+    assert parse_fencing_table(word) == parse_fencing_table(f"{word};more") == record
 
 
 def test_a_record_that_is_cut_short_or_has_a_foreign_character_is_invalid():
@@ -88,7 +96,7 @@ def test_a_record_that_is_cut_short_or_has_a_foreign_character_is_invalid():
     for at in range(len(text)):
         for damaged in (text[:at], *(text[:at] + char + text[at + 1 :] for char in "?\0é")):
             with pytest.raises(ValueError):
-                parse_record(damaged)
+                parse_fencing_table(damaged)
 
 
 def test_other_damage_raises_only_value_error():
@@ -96,20 +104,20 @@ def test_other_damage_raises_only_value_error():
     for at in range(len(text)):
         for garbage in ("", "9" * 30, *" /,;:+-"):
             with suppress(ValueError):
-                record = parse_record(text[:at] + garbage + text[at + 1 :])
-                assert parse_record(str(record)) == record
+                record = parse_fencing_table(text[:at] + garbage + text[at + 1 :])
+                assert parse_fencing_table(str(record)) == record
 
 
 def test_a_notice_begins_like_one_of_shoal_0_3():
-    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), SpecNotice(B, Spec(TERM, B, Layout(3, 1)), A)
-    assert SpecNotice.decode(released) == notice._replace(shard="")
+    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), LayoutNotice(B, DesiredState(TERM, B, Layout(3, 1)), A)
+    assert LayoutNotice.decode(released) == notice._replace(shard="")
     assert notice.encode().startswith(released + b" ")
-    assert SpecNotice.decode(notice.encode()) == notice
+    assert LayoutNotice.decode(notice.encode()) == notice
 
 
 def test_a_status_begins_like_one_of_shoal_0_3():
     released = f"\nzone\n\n\n{A}\n5461\n1\n0\n0\n0\n1\n1\n0\n1".encode()
-    status = NodeStatus("", "zone", "", "", A, 5461, 1, is_paused=True, keeps=f"{A} {B}")
-    assert NodeStatus.decode(released) == status._replace(keeps="")
+    status = NodeStatus("", "zone", "", "", A, 5461, 1, is_paused=True, attached_replicas=f"{A} {B}")
+    assert NodeStatus.decode(released) == status._replace(attached_replicas="")
     assert status.encode().startswith(released + b"\n")
     assert NodeStatus.decode(status.encode()) == NodeStatus.decode(status.encode() + b"\nmore") == status

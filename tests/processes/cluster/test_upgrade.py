@@ -1,4 +1,4 @@
-"""Clusters of earlier releases are upgraded node by node. Shoal 0.3 has no cluster record, but 0.4 has."""
+"""Clusters of earlier releases are upgraded node by node. Shoal 0.3 has no fencing table, but 0.4 has."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.record import Record, parse_record
-from shoal.cluster.voters.compaction import MAX_MOVES
+from shoal.cluster.state.fencing_table import FencingTable, parse_fencing_table
+from shoal.cluster.voters.compaction import MAX_MIGRATIONS
 from tests.processes.cluster.write_load import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
 from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
@@ -130,9 +130,9 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
 
 
 def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(tmp_path):
-    def record_of(node: Node) -> Record:
+    def record_of(node: Node) -> FencingTable:
         words = (node.directory / "nodes.conf").read_text().split()
-        return parse_record(words[words.index("clusterRecord") + 1])
+        return parse_fencing_table(words[words.index("clusterRecord") + 1])
 
     def switch(node: Node, command: tuple[str, ...]) -> None:
         restart(node, command)
@@ -143,9 +143,9 @@ def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
         source, target = (owner_of(slot, nodes, nodes[0]) for slot in (0, 8000))
         switch(target, released)
-        for slot in range(MAX_MOVES + 1):
+        for slot in range(MAX_MIGRATIONS + 1):
             migrate_slots(nodes, slot, slot, target)
-        assert len(record_of(target).moves) > MAX_MOVES
+        assert len(record_of(target).migrations) > MAX_MIGRATIONS
 
         switch(target, SHOAL)
         wait_until(lambda: all(record_of(node).floor_epoch for node in nodes), "the record is compacted")

@@ -55,7 +55,7 @@ class Copies(Checker):
 
     def is_complete(self, node: Node) -> bool:
         """A node's own claim only adds to what is expected of it. `restarts.py` checks that it is true."""
-        terms = node.cluster.machine.terms
+        terms = node.cluster.machine.durable_state
         return node in self._complete or (terms is not None and terms.is_complete)
 
     def review(self) -> None:
@@ -214,7 +214,9 @@ class Availability:
         ids = {voter.id for voter in voters}
         groups = [group for voter in voters for group in voter.view.voter_groups]
         if self._world.options.durable_replicas:
-            groups += [group for voter in voters for group in voter.view.record.keepers.groups if group]
+            groups += [
+                group for voter in voters for group in voter.view.fencing_table.acceptors.groups if group
+            ]
         return bool(shard and voters) and all(2 * len(group & ids) > len(group) for group in groups)
 
     def _has_data(self, owner: Node) -> bool:
@@ -255,7 +257,7 @@ class Availability:
             max(node.view.promised_term for node in nodes),
             self._world.options.durable_replicas + 1,
         )
-        still_leads = self._works(owner) and owner.cluster.machine.terms.leading == term
+        still_leads = self._works(owner) and owner.cluster.machine.durable_state.leading == term
         return bool(sets) and all(
             len(each.ids & working) >= (1 if self._world.options.layout else copies)
             and (

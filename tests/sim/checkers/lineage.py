@@ -142,7 +142,7 @@ class CandidatesHaveTheData(Checker):
             is_candidate
             and node in lineages.open_tenures
             and self._limits_age(node)
-            and not primary.has_resigned
+            and not primary.has_declared_own_failure
         ):
             raise Violation(f"{node} competes with the data that it had as a primary")
 

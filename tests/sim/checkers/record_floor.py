@@ -1,10 +1,10 @@
-"""The compaction of the cluster record fences no handoff that a primary still has to finish."""
+"""The compaction of the fencing table fences no handoff that a primary still has to finish."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.state.handoff_records import YIELDING, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.nodes.node import Node
 
@@ -27,11 +27,11 @@ class FloorSparesOpenHandoffs(Checker):
     def stepped(self, step: Step) -> None:
         view = step.node.view
         self._outdated.update(step.forgotten)
-        self._floor_epoch = max(self._floor_epoch, view.record.floor_epoch)
+        self._floor_epoch = max(self._floor_epoch, view.fencing_table.floor_epoch)
         if step.node in self._outdated or not view.myself.is_primary:
             return
         for handoff in view.handoffs.values():
-            if handoff.stage in (*YIELDING, Stage.ACCEPTED) and handoff.epoch < self._floor_epoch:
+            if handoff.stage in (*PAUSED_ON_SOURCE, Stage.ACCEPTED) and handoff.epoch < self._floor_epoch:
                 raise Violation(
                     f"the floor {self._floor_epoch} fences the handoff {handoff.name} on {step.node}"
                 )

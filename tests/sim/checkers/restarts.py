@@ -99,7 +99,10 @@ class CompleteNodesForgetNothing(Checker):
         del self._counted[node]
 
     def started(self, node: Node) -> None:
-        state, (shard, position) = node.cluster.machine.terms, self._counted.pop(node, ("", NO_POSITION))
+        state, (shard, position) = (
+            node.cluster.machine.durable_state,
+            self._counted.pop(node, ("", NO_POSITION)),
+        )
         if state is None or state.shard != shard or state.won or len(state.nodes) == 1:
             return  # a lone node confirms no write, and a term makes it complete
         if state.is_complete and state.position < position:

@@ -153,7 +153,7 @@ def wrong_voters(members: list[Node]) -> list[str]:
     }
     if lists - {view.voters}:
         return ["the nodes disagree about the voters"]
-    if view.spec is not None:
+    if view.desired_state is not None:
         return _wrong_voters_for_layout(members)
     owners = [node for node in members if node.view.myself.owns_slots]
     everyone = (frozenset(node.id for node in members),)
@@ -169,8 +169,8 @@ def _wrong_voters_for_layout(members: list[Node]) -> list[str]:
     voters = [node for node in members if node.id in view.voter_ids]
     if view.voters.is_joint or len(voters) < len(view.voter_ids):
         return [f"the voters remain {view.voters}"]
-    if view.record.keepers.groups != (view.voter_ids,):
-        return [f"the keepers remain {view.record.keepers}"]
+    if view.fencing_table.acceptors.groups != (view.voter_ids,):
+        return [f"the acceptors remain {view.fencing_table.acceptors}"]
     if len(_count_by_zone(members)) >= 3 and not _survives_any_zone(voters):
         return [f"one zone has half of the voters {voters}"]
     if len(voters) < 5 and any(map(_could_vote, combinations(members, 5))):

@@ -49,7 +49,7 @@ def test_it_stays_if_its_replicas_know_that_they_lack_a_write():
     cluster.run(8 * NODE_TIMEOUT_MS)
     assert not primaries(replicas)
     cluster.network.heal()
-    cluster.run_until(lambda: not primary.server.gates.awaits_records, "it catches up")
+    cluster.run_until(lambda: not primary.server.gates.awaits_shared_state, "it catches up")
     cluster.run_until(cluster.is_settled, "the cluster settles")
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "last"
 

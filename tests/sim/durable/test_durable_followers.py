@@ -3,7 +3,7 @@
 import pytest
 from hiredis import ReplyError
 
-from shoal.cluster.durable import followers
+from shoal.cluster.durable import missing_directive
 from tests.sim.durable.durable_shard import (
     KEY,
     cut_replication,
@@ -86,7 +86,7 @@ def test_restarts_without_the_directive_turn_the_mode_off(has_aof):
 @pytest.mark.parametrize("says_so", [False, True])
 def test_a_replica_takes_over_again_once_its_primary_has_left_the_mode(says_so, monkeypatch):
     if not says_so:
-        monkeypatch.setattr(followers, "report_mode_off", lambda context, node: None)
+        monkeypatch.setattr(missing_directive, "report_mode_off", lambda context, node: None)
     cluster, primary, replica = durable_cluster(1)
     set_mode(cluster, 0, replica)
     cluster.run(20_000)

@@ -25,7 +25,7 @@ def is_complete_after_start(cluster, node):
     cluster.network.cut([node.host], [other.host for other in cluster.nodes])
     node.start()
     cluster.run(300)
-    return node.cluster.machine.terms.is_complete
+    return node.cluster.machine.durable_state.is_complete
 
 
 def data_files(node):

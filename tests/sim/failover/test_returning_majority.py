@@ -308,7 +308,7 @@ def test_voters_that_count_no_absence_cannot_vouch_for_a_restarted_replica(monke
         full = header(context, *flags)
         if full.sender != earlier:
             return full
-        return full._replace(message_flags=full.message_flags & ~MessageFlag.COUNTS_ABSENCE)
+        return full._replace(message_flags=full.message_flags & ~MessageFlag.TRACKS_DATA_AGE)
 
     monkeypatch.setattr(Context, "header", without_the_flag)
     lose_power(primary, replica)

@@ -127,7 +127,7 @@ def test_a_snapshot_from_before_a_reset_does_not_count_in_another_shard():
     cluster.ask(replica, "SAVE")
     move_slot(cluster, 0, former, primary)
     cluster.ask(replica, "CLUSTER", "RESET")
-    assert not replica.view.former_shards
+    assert not replica.view.former_shard_ids
     cluster.ask(replica, "CLUSTER", "MEET", *primary.address)
     cluster.run_until(lambda: len(replica.view.nodes) == 4 and cluster.is_settled(), "the nodes meet")
     cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)

@@ -83,7 +83,7 @@ class Fleet(Cluster):
 
     def have_met(self) -> bool:
         """Whether the running nodes have the same spec, and links to each other."""
-        ids, specs = {node.id for node in self.alive}, {node.view.spec for node in self.alive}
+        ids, specs = {node.id for node in self.alive}, {node.view.desired_state for node in self.alive}
         for node in self.alive:
             if not ids <= {peer.id for peer in node.view.nodes.values() if peer.connected or peer.is_myself}:
                 return False

@@ -46,7 +46,9 @@ def ignore_earlier_plans(patch: MonkeyPatch) -> None:
     repl_diskless_sync=True,
 )
 def forget_before_the_sync(patch: MonkeyPatch) -> None:
-    patch.setattr(Group, "copies", property(lambda group: [node for node in group.others if node.is_active]))
+    patch.setattr(
+        Group, "staying_in_sync", property(lambda group: [node for node in group.others if node.is_active])
+    )
 
 
 @bug("too few copies", feature="layout durable", story="slow_replica", cluster_layout=Layout(1, 2))

@@ -81,7 +81,7 @@ def test_a_new_single_shard_survives_the_loss_of_its_primary(durable_replicas):
 def test_the_replicas_of_a_new_durable_shard_are_ready():
     """The primary has led term 1 of its own empty shard, and now leads term 1 of the new one."""
     fleet = Fleet(0, 2, Layout(1, 1), cluster_durable_replicas=1).form()
-    terms = [node.cluster.machine.terms for node in fleet.nodes]
+    terms = [node.cluster.machine.durable_state for node in fleet.nodes]
     fleet.run_until(lambda: not any(each.is_recovering for each in terms), "both nodes are complete")
 
 
@@ -217,7 +217,7 @@ def founder_that_stops(fleet: Fleet) -> Node:
     """The first node to carry out the plan is killed before it can tell another."""
 
     def kill_founder(node: Node) -> None:
-        if node.view.spec is not None and len(fleet.alive) == len(fleet.nodes):
+        if node.view.desired_state is not None and len(fleet.alive) == len(fleet.nodes):
             fleet.network.cut([node.host], [other.host for other in fleet.nodes])
             node.kill(loses_power=True)
 

@@ -1,4 +1,4 @@
-"""The cluster record stays small, and its floor fences only handoffs that have ended."""
+"""The fencing table stays small, and its floor fences only handoffs that have ended."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ import pytest
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.outdated_handoffs import is_fenced
+from shoal.cluster.state.fencing_table import FencingTable, ShardEntry
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.record import Record, ShardEntry
 from shoal.cluster.voters import compaction
-from shoal.cluster.voters.compaction import MAX_MOVES
+from shoal.cluster.voters.compaction import MAX_MIGRATIONS
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.journal import Journal
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
 
-ENOUGH_SLOTS = range(MAX_MOVES + 2)
+ENOUGH_SLOTS = range(MAX_MIGRATIONS + 2)
 """Moving these one by one makes the record too large."""
 QUIET_MS = 3000
 
@@ -41,8 +41,8 @@ def move_each(fleet, slots, target):
 
 
 def agreed_record(fleet):
-    assert len({str(node.view.record) for node in fleet.alive}) == 1
-    return fleet.alive[0].view.record
+    assert len({str(node.view.fencing_table) for node in fleet.alive}) == 1
+    return fleet.alive[0].view.fencing_table
 
 
 def test_the_record_stays_small_and_compacted_slots_move_again():
@@ -50,8 +50,8 @@ def test_the_record_stays_small_and_compacted_slots_move_again():
     first, second = map(fleet.owner_of, (0, 8000))
     fleet.ask(first, "SET", tag_of(0), "kept")
     for target in (second, first):
-        move_each(fleet, range(2 * MAX_MOVES), target)
-        assert len(agreed_record(fleet).moves) <= MAX_MOVES
+        move_each(fleet, range(2 * MAX_MIGRATIONS), target)
+        assert len(agreed_record(fleet).migrations) <= MAX_MIGRATIONS
     assert fleet.ask(first, "GET", tag_of(0)) == "kept"
 
 
@@ -59,7 +59,9 @@ def test_the_copies_converge_when_only_one_has_a_former_shard():
     fleet = paused_fleet(3, Layout(3, 0))
     node = fleet.nodes[0]
     former_shard = "f" * 40
-    node.view.record = node.view.record.merge(Record({former_shard: ShardEntry(Term(1, node.id))}))
+    node.view.fencing_table = node.view.fencing_table.merge(
+        FencingTable({former_shard: ShardEntry(Term(1, node.id))})
+    )
     fleet.run(QUIET_MS)
     assert former_shard not in agreed_record(fleet).shards
 
@@ -79,7 +81,7 @@ def test_a_handoff_that_stalls_during_many_others_still_ends(monkeypatch, has_ru
         move_each(fleet, ENOUGH_SLOTS, busy_target)
     fleet.run(QUIET_MS)
     assert bool(slow_target.view.myself.slot_bits >> slot & 1) == has_rule
-    assert len(agreed_record(fleet).moves) <= MAX_MOVES
+    assert len(agreed_record(fleet).migrations) <= MAX_MIGRATIONS
 
 
 def test_the_floor_does_not_fence_a_handoff_to_valkey_from_a_source_with_an_old_epoch(monkeypatch):
@@ -107,7 +109,7 @@ def test_compaction_waits_for_a_node_that_is_down():
     assert agreed_record(fleet).floor_epoch == 0
     fleet.restart(absent)
     fleet.run(QUIET_MS)
-    assert len(agreed_record(fleet).moves) <= MAX_MOVES
+    assert len(agreed_record(fleet).migrations) <= MAX_MIGRATIONS
 
 
 def test_a_node_that_never_reports_causes_no_endless_exchange(monkeypatch):

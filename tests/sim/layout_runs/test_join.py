@@ -28,9 +28,9 @@ def assert_apart(*groups: list) -> None:
 
 def test_later_nodes_become_spares_even_if_they_could_found_a_cluster():
     fleet = Fleet(0, 2, Layout(1, 1)).form()
-    spec, spares = fleet.nodes[0].view.spec, [fleet.add(), fleet.add(), fleet.add()]
+    spec, spares = fleet.nodes[0].view.desired_state, [fleet.add(), fleet.add(), fleet.add()]
     assert fleet.form().shape() == [2]
-    assert all(node.view.spec == spec and node.view.myself.is_primary for node in spares)
+    assert all(node.view.desired_state == spec and node.view.myself.is_primary for node in spares)
 
 
 def test_a_node_needs_only_the_seeds_and_the_secret_to_join():
@@ -88,7 +88,7 @@ def test_an_empty_node_that_sees_two_clusters_joins_only_one():
     fleet.resolve = lambda node, name: fleet.hosts()
     spare = fleet.add()
     fleet.run(LONG_MS)
-    (ours if spare.view.spec == ours[0].view.spec else theirs).append(spare)
+    (ours if spare.view.desired_state == ours[0].view.desired_state else theirs).append(spare)
     assert_apart(ours, theirs)
 
 

@@ -1,15 +1,15 @@
-"""The cluster record fences outdated nodes, and no step of the layout takes away a copy that is needed."""
+"""The fencing table fences outdated nodes, and no step of the layout takes away a copy that is needed."""
 
 from __future__ import annotations
 
 import pytest
 
 from shoal.cluster.durable import terms
-from shoal.cluster.layout.specs import SpecNotice
+from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
-from shoal.cluster.state.handoff_records import Stage
-from shoal.cluster.voters import keepers
+from shoal.cluster.state.handoff_state import Stage
+from shoal.cluster.voters import fencing
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import (
     DURABLE,
@@ -98,7 +98,7 @@ def test_a_forgotten_member_does_not_return_to_the_record():
     (lost,) = kill(replica_of(fleet, primary))
     shard, members = primary.view.myself.shard_id, set()
     fleet.ask(primary, "CLUSTER", "FORGET", lost.id)
-    fleet.after_turn = lambda node: members.update(primary.view.record.entry(shard).members)
+    fleet.after_turn = lambda node: members.update(primary.view.fencing_table.entry(shard).members)
     fleet.run(1000)
     assert members == {primary.id}
 
@@ -145,7 +145,7 @@ def test_detaching_is_undone_if_the_sibling_fails():
     fleet, primary, sibling, extra = extra_replica(**DURABLE)
     fleet.network.cut([sibling.host], [primary.host], PORT)
     fleet.ask(primary, "CONFIG", "SET", "cluster-layout-paused", "no")
-    fleet.run_until(lambda: len(extra.cluster.machine.terms.marker.members) == 2, "the change begins")
+    fleet.run_until(lambda: len(extra.cluster.machine.durable_state.marker.members) == 2, "the change begins")
     sibling.kill()
     fleet.run(LONG_MS)
     write(fleet, "new")
@@ -190,7 +190,7 @@ def test_a_migration_that_was_recorded_but_never_claimed_stops_no_later_one():
     source, second, third = map(fleet.owner_of, (0, 8000, 16000))
     (lost,) = spares(fleet)
     fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", lost.id)
-    fleet.run_until(lambda: source.view.record.moves, "it is recorded", every_ms=1)
+    fleet.run_until(lambda: source.view.fencing_table.migrations, "it is recorded", every_ms=1)
     lost.kill()
     fleet.ask(source, "CLUSTER", "FORGET", lost.id)
     fleet.settle().ask(third, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
@@ -241,15 +241,17 @@ def test_the_first_keepers_are_named_only_once_a_spare_can_replace_a_lost_node(m
         return {bool(fleet.info(node)["cluster_keepers"]) for node in fleet.alive}
 
     def kill_proposer(node):
-        groups = node.view.record.keepers.groups
+        groups = node.view.fencing_table.acceptors.groups
         if not lost and groups[-1] and bool(groups[0]) == has_started:
-            lost.extend(each for each in fleet.nodes if each.id == node.view.record.ballot.node != node.id)
+            lost.extend(
+                each for each in fleet.nodes if each.id == node.view.fencing_table.ballot.node != node.id
+            )
             kill(*lost)
 
     fleet, lost = Fleet(0, 7, Layout(3, 1), **DURABLE).settle(), []
     write(fleet, "old")
     with monkeypatch.context() as patch:  # as while a node runs Shoal 0.3
-        patch.setattr(keepers, "_wanted", lambda view: keepers.NOBODY)
+        patch.setattr(fencing, "_wanted", lambda view: fencing.NOBODY)
         fleet.run_until(lambda: shown() == {False}, "the record ends")
     fleet.after_turn = kill_proposer
     fleet.run(LONG_MS)
@@ -270,7 +272,7 @@ def test_the_keepers_follow_failovers_in_quick_succession():
         fleet.ask(replica, "CLUSTER", "FAILOVER")
         fleet.run(200)
         assert replica.view.myself.owns_slots
-        assert replica.view.record.keepers.ids == replica.view.voter_ids
+        assert replica.view.fencing_table.acceptors.ids == replica.view.voter_ids
 
 
 def test_the_only_keeper_hands_over_before_it_stops():
@@ -289,11 +291,13 @@ def test_the_record_drops_a_shard_that_has_ended():
     shard = fleet.settle().owner_of(0).view.myself.shard_id
     fleet.ask(replica_of(fleet, fleet.owner_of(0)), "CLUSTER", "FAILOVER")
     fleet.run(LONG_MS)
-    assert [list(node.view.record.shards) for node in fleet.nodes] == [[shard]] * 4
+    assert [list(node.view.fencing_table.shards) for node in fleet.nodes] == [[shard]] * 4
 
 
 def test_among_older_nodes_a_needed_member_waits_for_a_sign_or_an_operator(monkeypatch):
-    monkeypatch.setattr(SpecNotice, "encode", lambda notice: f"{notice.receiver} {notice.spec}".encode())
+    monkeypatch.setattr(
+        LayoutNotice, "encode", lambda notice: f"{notice.receiver} {notice.desired_state}".encode()
+    )
     fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_blacklist_ttl=3, **DURABLE)
     for number in range(7):
         fleet.add(cluster_announce_hostname=f"pod-{number}")

@@ -99,7 +99,7 @@ def test_the_last_member_goes_before_it_admits_a_new_node():
     first, last = fleet.nodes
     fleet.wipe(first, moves=True)
     fleet.run(1)
-    fleet.run_until(lambda: first.view.spec, "it wants to join", every_ms=1)
+    fleet.run_until(lambda: first.view.desired_state, "it wants to join", every_ms=1)
     assert len(first.view.nodes) == 1
     fleet.wipe(last, moves=True)
     assert fleet.settle().shape() == [2]

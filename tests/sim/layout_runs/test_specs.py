@@ -62,15 +62,15 @@ def test_concurrent_changes_end_with_one_of_them(fleet):
     for node, replicas in zip(fleet.nodes, (1, 2), strict=False):
         fleet.ask(node, "CONFIG", "SET", "cluster-layout", f"3 {replicas}")
     fleet.network.heal()
-    assert fleet.form().nodes[2].view.spec.layout in (Layout(3, 1), Layout(3, 2))
+    assert fleet.form().nodes[2].view.desired_state.layout in (Layout(3, 1), Layout(3, 2))
 
 
 def test_a_refused_config_set_changes_nothing():
     fleet = Fleet(0, 2, Layout(1, 1), cluster_single_shard=True).form()
-    spec = fleet.nodes[0].view.spec
+    spec = fleet.nodes[0].view.desired_state
     with pytest.raises(hiredis.ReplyError, match="needs a cluster-layout of 1 shard"):
         fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout", "2 0")
-    assert fleet.form().nodes[0].view.spec == spec
+    assert fleet.form().nodes[0].view.desired_state == spec
 
 
 def test_a_cluster_that_was_created_by_hand_takes_the_directives_node_by_node():
@@ -78,8 +78,10 @@ def test_a_cluster_that_was_created_by_hand_takes_the_directives_node_by_node():
     assert "cluster_id" not in cluster.ask(cluster.nodes[0], "CLUSTER", "INFO")
     for node in cluster.nodes:
         cluster.ask(node, "CONFIG", "SET", "cluster-seeds", f"{NAME}:6379", "cluster-layout", str(OLD))
-    cluster.run_until(lambda: len({node.view.spec for node in cluster.nodes}) == 1, "all have one spec")
-    assert cluster.nodes[0].view.spec.layout == OLD
+    cluster.run_until(
+        lambda: len({node.view.desired_state for node in cluster.nodes}) == 1, "all have one spec"
+    )
+    assert cluster.nodes[0].view.desired_state.layout == OLD
 
 
 def test_the_first_start_of_a_converted_member_with_the_directive_undoes_no_change():
@@ -93,4 +95,4 @@ def test_the_first_start_of_a_converted_member_with_the_directive_undoes_no_chan
         node._directives["cluster_layout"] = directive
         node.start()
         cluster.run(6000)
-        assert {each.view.spec.layout for each in cluster.nodes} == {in_force}
+        assert {each.view.desired_state.layout for each in cluster.nodes} == {in_force}

@@ -3,9 +3,9 @@
 import pytest
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_state import Stage
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
@@ -145,7 +145,7 @@ def test_a_spare_that_cannot_reach_the_primary_does_not_block_another():
 @pytest.mark.parametrize("stage", [Stage.LEAVING, Stage.ACCEPTED])
 def test_a_target_whose_disk_hangs_in_its_first_handoff_is_replaced(stage):
     def has_reached_stage():
-        return any(recorded_slots(node.view, stage) for node in fleet.nodes)
+        return any(slots_in_stages(node.view, stage) for node in fleet.nodes)
 
     fleet, source, _ = start("1 1", 3)
     writers = Writers(fleet)

@@ -147,11 +147,11 @@ class Trial:
 
     def _watch(self, node: Node) -> None:
         view = node.view
-        state = view.promises, view.spec
+        state = view.promises, view.desired_state
         if self._seen.setdefault(node, state) != state:
             self._seen[node], self._has_progressed = state, node
-        if view.spec is not None and not discovery.is_alone(view):
-            self._clusters[node] = view.spec.cluster_id
+        if view.desired_state is not None and not discovery.is_alone(view):
+            self._clusters[node] = view.desired_state.cluster_id
             if len(set(self._clusters.values())) > 1:
                 self.fleet.violation = f"two clusters: {self._clusters}"
 

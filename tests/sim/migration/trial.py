@@ -13,7 +13,7 @@ from random import Random
 
 from shoal.cluster.effects import ClusterStateChanged, LogLine, TopologyChanged
 from shoal.cluster.slots import SLOT_COUNT, home_slot
-from shoal.node.server.state.effects import AdvanceMigrations, SendToPeer
+from shoal.node.server.state.effects import AdvancePeerTasks, SendToPeer
 from tests.sim.checkers import Violation
 from tests.sim.filler import FULL_DIRECTIVES, FullNodes
 from tests.sim.migration.workload import BUSY_MS, Workload, Write
@@ -27,7 +27,7 @@ DATABASES = (2, 4, 1)
 """Of three equal shards: the first moves, the second stays on the source, and the third on the target."""
 OUTAGE_MS = 3 * NODE_TIMEOUT_MS
 """Long enough for a failover, and for every timeout of a migration."""
-_INVISIBLE = (LogLine, TopologyChanged, ClusterStateChanged, AdvanceMigrations)
+_INVISIBLE = (LogLine, TopologyChanged, ClusterStateChanged, AdvancePeerTasks)
 """Effects that leave no trace outside the process. A kill after one is the same as a kill before it."""
 
 

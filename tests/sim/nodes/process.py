@@ -18,12 +18,12 @@ from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
 from shoal.node.runtime.disk.loading import load_at_startup
-from shoal.node.runtime.migration_driver import MigrationDriver
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.network.without_epoll import READABLE
+from shoal.node.runtime.peer_task_driver import PeerTaskDriver
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
@@ -314,7 +314,7 @@ class _Runtime(ClusterNodeRuntime):
         self._start_shared_state()
         await load_at_startup(server, self.log, self.append_only, saved)
         self._join_cluster(saved, [])
-        self.migration_driver = MigrationDriver(
+        self.peer_task_driver = PeerTaskDriver(
             server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender, self.system
         )
         server.end_loading()

@@ -329,7 +329,7 @@ def test_database_0_of_a_single_shard_is_whole_before_the_entry_has_the_shared_s
     client = Client(shard.network, (entry.host, PLAIN_PORT))
     client.send(("MSETNX", A, 1, B, 2))
     shard.run(100)
-    assert entry.server.gates.awaits_records and client.replies == []
+    assert entry.server.gates.awaits_shared_state and client.replies == []
     shard.network.heal()
     shard.run_until(lambda: client.replies, "the entry has caught up")
     assert client.replies == [1]

@@ -3,7 +3,7 @@
 Each archive has the folders 0 to 4 of a cluster: a primary, its two replicas, and two more primaries.
 A folder has nodes.conf, a snapshot and an AOF. The two have the same data, so either can be loaded.
 The mode "layout" has a killed durable cluster of layout `3 1` with a spare. Its first shard is 0 and 1.
-The mode "record" is the same after some slot migrations, which the cluster record lists.
+The mode "record" is the same after some slot migrations, which the fencing table lists.
 """
 
 from pathlib import Path

@@ -10,7 +10,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.voters.keepers import is_in_force
+from shoal.cluster.voters.fencing import is_in_force
 from tests.processes.fleet import SECRET
 from tests.sim.failover.restarts import (
     FILES,
@@ -142,9 +142,9 @@ def test_the_cluster_record_keeps_its_keepers_shards_and_migrations(files):
     first = cluster.nodes[0]
     first.start()  # alone, so that all it knows comes from its file
     cluster.run(100)
-    record = first.view.record
-    assert len(record.keepers.ids) == len(record.shards) == 3
-    moved = sorted(list(slots_of(move.slots)) for move in record.moves)
+    record = first.view.fencing_table
+    assert len(record.acceptors.ids) == len(record.shards) == 3
+    moved = sorted(list(slots_of(move.slots)) for move in record.migrations)
     assert moved == [list(range(low, high + 1)) for low, high in MOVED_SLOTS]
     cluster.start(without=first)
     assert all(cluster.owner_of(slots[0]) is cluster.owner_of(16383) for slots in moved)

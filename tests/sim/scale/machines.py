@@ -83,7 +83,7 @@ class Machines:
             if not node.is_myself:
                 node.link = host.view.links[number] = Link(number, node, created_ms, connected=True)
                 node.was_connected = node.extensions_supported = node.has_our_extensions = True
-                node.counts_absence = node.allows_early_replacement = True
+                node.tracks_data_age = node.allows_early_replacement = True
                 age_ms = self.rng.randrange(settings.node_timeout_ms // 10)
                 node.pong_received_ms = node.data_received_ms = START_MS - age_ms
         host.machine._context.last_link = len(members)

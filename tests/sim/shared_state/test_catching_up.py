@@ -125,10 +125,10 @@ def test_a_new_node_gets_everything_and_cannot_impose_what_it_was_told_before():
     new = cluster.add_node("10.0.9.0")
     for _ in range(5):
         cluster.ask_all(new, [("ACL", "SETUSER", "app", "nopass"), ("ACL", "SETUSER", "own")])
-    assert new.cluster.machine.settings.awaits_records
+    assert new.cluster.machine.settings.awaits_shared_state
     cluster.join(new)
     cluster.run_until(cluster.has_caught_up, "it catches up")
-    assert not new.cluster.machine.settings.awaits_records
+    assert not new.cluster.machine.settings.awaits_shared_state
     assert cluster.refusal(new, "AUTH", "app", "wrong").startswith("WRONGPASS")
     assert set(libraries_of(new)) == {"lib"} and new.server.config.maxmemory_policy == "allkeys-lfu"
     cluster.run(3000)

@@ -1,6 +1,6 @@
-"""Finishes a migration from its record alone, so that a restarted or promoted primary can do it too.
+"""Finishes a migration from its handoff alone, so that a restarted or promoted primary can do it too.
 
-A migration's *record* is its stage, saved in nodes.conf and sent to the replicas.
+A migration's *handoff* is its stage, saved in nodes.conf and sent to the replicas.
 
 The source is LEAVING once it has paused the slots and may have *granted* them to the target, GIVEN once the
 target has claimed them, and TRIMMING while it deletes its copy. The target is ARRIVING while it receives
@@ -23,7 +23,7 @@ import hiredis
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
 from shoal.node.dataset.database import Database
 from shoal.node.resp.writer import encode_command
@@ -47,7 +47,7 @@ SLICE_NS = 2_000_000
 
 
 class Completion:
-    """Does the work of each stage until the record is gone."""
+    """Does the work of each stage until the handoff is gone."""
 
     def __init__(
         self,
@@ -67,66 +67,66 @@ class Completion:
         self._pop_log = pop_log
 
     def steps(self, job: Job) -> Steps:
-        """Run the stages of a migration until its record is gone.
+        """Run the stages of a migration until its handoff is gone.
 
-        A packet on the cluster bus can change the record. That interrupts the work for its old stage.
+        A packet on the cluster bus can change the handoff. That interrupts the work for its old stage.
         """
-        records = self._journal.records
-        while (record := records.get(job.name)) is not None:
-            with closing(self._work(job, record)) as work:
+        handoffs = self._journal.handoffs
+        while (handoff := handoffs.get(job.name)) is not None:
+            with closing(self._work(job, handoff)) as work:
                 for delay_ms in work:
                     yield delay_ms
-                    if records.get(job.name) is not record:
+                    if handoffs.get(job.name) is not handoff:
                         break
         if job.state is State.GRANTED and not job.is_export:
             yield from self._snapshots.save(job)
 
-    def _work(self, job: Job, record: Handoff) -> Steps:
-        """Do the work of the record's current stage.
+    def _work(self, job: Job, handoff: Handoff) -> Steps:
+        """Do the work of the handoff's current stage.
 
         An import that is still ARRIVING here has lost its connection, so it can only be discarded.
         """
         now_ms = self._context.keyspace.now_ms
-        match record.stage:
+        match handoff.stage:
             case Stage.LEAVING | Stage.GIVEN:
                 job.enter(State.GRANTED, now_ms)
-                yield from self._resume_if_refused(job, record)
+                yield from self._resume_if_refused(job, handoff)
             case Stage.ACCEPTED:
                 job.enter(State.GRANTED, now_ms)
-                yield from self._claim(record)
+                yield from self._claim(handoff)
             case Stage.ARRIVING:
-                self._journal.write(replace(record, stage=Stage.DISCARDING))
+                self._journal.write(replace(handoff, stage=Stage.DISCARDING))
             case Stage.TRIMMING | Stage.DISCARDING:
-                if record.is_export:
+                if handoff.is_export:
                     job.decide(State.SUCCESS)
                 else:
                     job.decide(State.FAILED, "A restart or failover occurred during slot import")
                 job.enter(State.CLEANING_UP, now_ms)
-                yield from self._delete_copy(job, record)
+                yield from self._delete_copy(job, handoff)
 
-    def _claim(self, record: Handoff) -> Steps:
-        """On the target, take ownership of the slots once the record is saved and replicated."""
-        if record.slots & ~self._view.myself.slot_bits:
+    def _claim(self, handoff: Handoff) -> Steps:
+        """On the target, take ownership of the slots once the handoff is saved and replicated."""
+        if handoff.slots & ~self._view.myself.slot_bits:
             yield from self._journal.confirm_records()
-            if self._journal.may_claim(record):
-                self._journal.claim(record.slots)
-        yield WAIT if self._journal.records.get(record.name) is record else AT_ONCE
+            if self._journal.may_claim(handoff):
+                self._journal.claim(handoff.slots)
+        yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
 
-    def _delete_copy(self, job: Job, record: Handoff) -> Steps:
-        """Delete the hidden keys. The record stays until no restart or failover can bring them back."""
+    def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
+        """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""
         yield from self._journal.confirm_records()
-        if record.is_export and self._snapshots.are_needed:
-            yield from self._wait_for_snapshot_of_target(job, record)
-        for database in self._context.keyspace.moving_with(record.slots):
+        if handoff.is_export and self._snapshots.are_needed:
+            yield from self._wait_for_snapshot_of_target(job, handoff)
+        for database in self._context.keyspace.moving_with(handoff.slots):
             if database.is_hidden_copy:  # first, so that no index has to follow the deletions
                 delete_own_data(database, self._propagation)
-            yield from self._delete_hidden(database, record.slots)
+            yield from self._delete_hidden(database, handoff.slots)
             pops = self._context.pops.in_database(database.index)
-            if pops and record.is_export and database.is_hidden_copy:  # the target has their elements
+            if pops and handoff.is_export and database.is_hidden_copy:  # the target has their elements
                 self._pop_log.settle([pop.number for pop in pops])
         yield from self._journal.confirm_data()
         yield from self._snapshots.save(job)
-        self._journal.drop(record.name)
+        self._journal.drop(handoff.name)
 
     def _delete_hidden(self, database: Database, slots: int) -> Steps:
         """Delete the hidden keys of these slots, yielding to clients after each time slice."""
@@ -141,25 +141,25 @@ class Completion:
                     until_ns = context.clock_ns() + SLICE_NS
                     hidden = database.filed_under(hidden_slots(self._view))
 
-    def _wait_for_snapshot_of_target(self, job: Job, record: Handoff) -> Steps:
+    def _wait_for_snapshot_of_target(self, job: Job, handoff: Handoff) -> Steps:
         """Wait while the target says that it has yet to save the last writes. It saved the rest earlier.
 
         A target that is down would not take our copy when it returns, so we do not wait for it.
         """
         with suppress(MigrationError):
-            while (target := peer_shard(self._view, record).primary) and not target.is_myself:
+            while (target := peer_shard(self._view, handoff).primary) and not target.is_myself:
                 with self._links.open(target, job.credentials) as link:
-                    reply = yield from self._request_outcome(link, record)
+                    reply = yield from self._request_outcome(link, handoff)
                 if reply not in (protocol.SAVING, protocol.CANNOT_SAVE):
                     break
                 job.disk_obstacle = TARGET_CANNOT_SAVE if reply == protocol.CANNOT_SAVE else ""
                 yield from self._wait(WAIT)
         job.disk_obstacle = ""
 
-    def _request_outcome(self, link: PeerLink, record: Handoff) -> Generator[int, None, object]:
+    def _request_outcome(self, link: PeerLink, handoff: Handoff) -> Generator[int, None, object]:
         yield from peer_calls.await_login(link)
         me = self._view.myself
-        request = protocol.request(protocol.OUTCOME, me.id, record.name, record.slots)
+        request = protocol.request(protocol.OUTCOME, me.id, handoff.name, handoff.slots)
         return (yield from peer_calls.call(link, request))
 
     def _wait(self, duration_ms: int) -> Steps:
@@ -182,14 +182,14 @@ class Completion:
 
     # --- a grant without an answer -----------------------------------------------------------------
 
-    def _resume_if_refused(self, job: Job, record: Handoff) -> Steps:
+    def _resume_if_refused(self, job: Job, handoff: Handoff) -> Steps:
         """Ask the target once whether it took the slots, and serve them again if it never will.
 
         Usually its claim arrives first and makes the question unnecessary.
         """
         yield from self._wait(ASK_EVERY_MS)
         try:
-            is_refused = yield from self._ask(job, record)
+            is_refused = yield from self._ask(job, handoff)
         except MigrationError as error:
             message = f"Waiting for the target's decision. {error}"
             if message != job.message:
@@ -197,39 +197,39 @@ class Completion:
                 self._context.log(Level.WARNING, f"{job}: {message}")
             return
         if is_refused:
-            self._resume(job, record)
+            self._resume(job, handoff)
 
-    def _resume(self, job: Job, record: Handoff) -> None:
+    def _resume(self, job: Job, handoff: Handoff) -> None:
         """Serve the slots again, including any that a target claimed before it was lost."""
         view = self._view
         job.decide(State.FAILED, "Connection lost before the target took the slots")
-        if orphaned := record.slots & (peer_shard(view, record).slots | ~view.assigned_bits):
+        if orphaned := handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits):
             self._journal.claim(orphaned)
-        self._journal.drop(record.name)
+        self._journal.drop(handoff.name)
 
-    def _ask(self, job: Job, record: Handoff) -> Generator[int, None, bool]:
+    def _ask(self, job: Job, handoff: Handoff) -> Generator[int, None, bool]:
         """Whether the target's shard will never take the slots."""
         me = self._view.myself
-        target = peer_shard(self._view, record).primary
+        target = peer_shard(self._view, handoff).primary
         if target is None or target is me:
-            return self._journal.may_claim(record)  # the target was removed, or made our replica
+            return self._journal.may_claim(handoff)  # the target was removed, or made our replica
         with self._links.open(target, job.credentials) as link:
-            reply = yield from self._request_outcome(link, record)
+            reply = yield from self._request_outcome(link, handoff)
             if not isinstance(reply, hiredis.ReplyError):
                 return reply == protocol.reply_from(target.id, protocol.REFUSED)
             if not str(reply).startswith("ERR"):
                 raise MigrationError(str(reply))
-            return (yield from _has_valkey_refused(link, record, me.id))
+            return (yield from _has_valkey_refused(link, handoff, me.id))
 
 
-def _has_valkey_refused(link: PeerLink, record: Handoff, source: str) -> Generator[int, None, bool]:
+def _has_valkey_refused(link: PeerLink, handoff: Handoff, source: str) -> Generator[int, None, bool]:
     """Whether a target that does not know OUTCOME, such as Valkey, will never take the slots.
 
     That is so if it has no such import in progress, and then still sees the source as the owner.
     """
     jobs = yield from peer_calls.call(link, encode_command((b"CLUSTER", b"GETSLOTMIGRATIONS")))
     if isinstance(jobs, list):
-        ours = [job for job in jobs if isinstance(job, list) and record.name.encode() in job]
+        ours = [job for job in jobs if isinstance(job, list) and handoff.name.encode() in job]
         if not all(any(state in job for state in _FINAL_STATES) for job in ours):
             return False
     elif "unknown subcommand" not in str(jobs):
@@ -242,4 +242,4 @@ def _has_valkey_refused(link: PeerLink, record: Handoff, source: str) -> Generat
         return False
     matches = filter(None, map(_match_range, lines.get(source.encode(), [])[8:]))
     ranges = [(int(match[1]), int(match[2] or match[1])) for match in matches]
-    return not record.slots & ~ranges_to_bits((first, last) for first, last in ranges if first <= last)
+    return not handoff.slots & ~ranges_to_bits((first, last) for first, last in ranges if first <= last)

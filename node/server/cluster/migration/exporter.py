@@ -1,8 +1,8 @@
 """The source's side of an atomic slot migration, from connecting to the grant.
 
-The *grant* is the source's permission for the target to claim the slots. A migration's *record* is its stage,
-saved in nodes.conf and sent to the replicas. A *turn* is one iteration of the event loop. `_databases` has
-database 0, and then those that move as a whole with one of the slots.
+The *grant* is the source's permission for the target to claim the slots. A migration's *handoff* is its
+stage, saved in nodes.conf and sent to the replicas. A *turn* is one iteration of the event loop. `_databases`
+has database 0, and then those that move as a whole with one of the slots.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
 
-from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.dataset.database import Database
@@ -87,7 +87,7 @@ class Exporter(Transfer):
 
     def steps(self) -> Steps:
         """Run the export: handshake, snapshot, buffered writes, then the handoff of ownership."""
-        while self.job.slots & recorded_slots(self._view, *Stage) or not self._journal.has_all_replicas:
+        while self.job.slots & slots_in_stages(self._view, *Stage) or not self._journal.has_all_replicas:
             if self._state_ms > reply_timeout_ms(self._context):
                 raise MigrationError(
                     "A replica is not in sync, or the last migration of the slots has not ended"
@@ -206,7 +206,7 @@ class Exporter(Transfer):
     def _hand_off(self, link: PeerLink) -> Steps:
         """Pause the slots, send the last writes, grant ownership and wait until the target claims it.
 
-        The LEAVING record pauses the slots. It must be saved and replicated before the grant, so that this
+        The LEAVING handoff pauses the slots. It must be saved and replicated before the grant, so that this
         shard does not serve them again after a restart or a failover.
         """
         job = self.job
@@ -215,7 +215,7 @@ class Exporter(Transfer):
         while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
-        oldest_epoch = max(view.myself.config_epoch, view.record.floor_epoch)
+        oldest_epoch = max(view.myself.config_epoch, view.fencing_table.floor_epoch)
         epoch = view.current_epoch if self._is_shoal else oldest_epoch
         for database in self._databases[1:]:
             self._undo_pops(database)
@@ -231,7 +231,7 @@ class Exporter(Transfer):
             yield WAIT
 
     def roll_back(self) -> None:
-        """Drop the buffered writes and the migration's record.
+        """Drop the buffered writes and the migration's handoff.
 
         Without a grant, the target cannot take the slots, so the pause may end.
         """
@@ -239,7 +239,7 @@ class Exporter(Transfer):
         self._link = None
         self._snapshot = None
         self.job.buffered_bytes = 0
-        if self.job.name in self._journal.records:
+        if self.job.name in self._journal.handoffs:
             self._journal.drop(self.job.name)
 
     # --- writes ------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """The target's side of an atomic slot migration, from ESTABLISH to the grant.
 
 The *grant* is the source's permission for the target to claim the slots. Until the claim, their keys are
-*hidden* from clients. A migration's *record* is its stage, saved in nodes.conf and sent to the replicas.
+*hidden* from clients. A migration's *handoff* is its stage, saved in nodes.conf and sent to the replicas.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_records import Handoff, Stage
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.view import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
@@ -24,7 +24,7 @@ from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session, SlotImport
 
 MAX_EPOCH_LEAD = 1 << 32
@@ -59,7 +59,7 @@ class Importer(Transfer):
         self._record = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
     def attach(self, session: Session, databases: int, is_suspended: Callable[[], bool]) -> None:
-        """Accept the source's connection. The record is saved before the reply lets any key arrive."""
+        """Accept the source's connection. The handoff is saved before the reply lets any key arrive."""
         self._session = session
         self._loader.begin(each for each in self._databases if each.index < databases)
         session.importing = SlotImport(
@@ -122,7 +122,7 @@ class Importer(Transfer):
     def _accept(self, grant: Arguments) -> None:
         """Record that the source has granted us the slots.
 
-        The record has the greater of both nodes' epochs, which our claim must exceed.
+        The handoff has the greater of both nodes' epochs, which our claim must exceed.
         """
         ours = self._view.current_epoch
         theirs = parse_integer(grant[1]) if len(grant) > 1 else 0
@@ -138,7 +138,7 @@ class Importer(Transfer):
     def roll_back(self) -> None:
         """Tell a Shoal source why the import has failed.
 
-        The record stays, so that `Completion` deletes the keys.
+        The handoff stays, so that `Completion` deletes the keys.
         """
         if self._loader.is_from_shoal or self.job.total_bytes:
             self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
@@ -161,7 +161,7 @@ class Importer(Transfer):
             self._handle(argv)
         except MigrationError as error:
             self.job.decide(State.FAILED, str(error))
-            self._context.effects.append(AdvanceMigrations())
+            self._context.effects.append(AdvancePeerTasks())
 
     def _count_input(self, data_bytes: int) -> None:
         """Note a sign of life. Only data counts as copied, because tools take that for progress."""
@@ -182,7 +182,7 @@ class Importer(Transfer):
             self._check_fits()
         elif kind not in (protocol.ACK, protocol.CAPA):
             self._messages.append([kind, *argv[3:]])
-            self._context.effects.append(AdvanceMigrations())
+            self._context.effects.append(AdvancePeerTasks())
 
     def _send(self, *args: bytes) -> None:
         # Until its first message, Valkey expects nothing but the reply to ESTABLISH.

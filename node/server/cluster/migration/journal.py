@@ -1,6 +1,6 @@
-"""Writes the records of migrations, sends them to the replicas and knows when they are confirmed.
+"""Writes the handoffs of migrations, sends them to the replicas and knows when they are confirmed.
 
-A *record* (`Handoff`) is an atomic migration's stage in nodes.conf, from which a restarted or promoted
+A `Handoff` is an atomic migration's stage in nodes.conf, from which a restarted or promoted
 primary continues. It is *confirmed* once it is on disk and on all working replicas. A *marker* is durable
 mode's sequence number in the replication stream, and a *turn* is one iteration of the event loop.
 """
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.cluster.effects import Level
-from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, RecordHandoff
-from shoal.cluster.state.handoff_records import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
+from shoal.cluster.state.handoff_state import Handoff, format_handoffs, parse_handoffs
 from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.cluster_mode import ClusterMode
@@ -23,11 +23,11 @@ from shoal.node.server.writes.propagation import Propagation
 from shoal.node.server.writes.replica import Replica
 
 GETACK_PREFIX = b"handoffs="
-"""Replicas get all records as the argument of REPLCONF GETACK, which other servers ignore."""
+"""Replicas get all handoffs as the argument of REPLCONF GETACK, which other servers ignore."""
 
 
 class Journal:
-    """The records of this shard. `published` is their text at the current replication offset."""
+    """The handoffs of this shard. `published` is their text at the current replication offset."""
 
     def __init__(
         self,
@@ -43,17 +43,17 @@ class Journal:
         self._stream = propagation.stream
         self._aof = aof
         self.view = cluster.view
-        self.records = cluster.view.handoffs
+        self.handoffs = cluster.view.handoffs
         self._published = published
         self._position = ("", 0, 0)
         """The replication ID, offset and marker after the last change."""
         self.on_primary_finished: Callable[[], None] = lambda: None
-        """Called on a replica when its primary has dropped a record."""
+        """Called on a replica when its primary has dropped a handoff."""
 
     # --- writing -----------------------------------------------------------------------------------
 
     def write(self, handoff: Handoff) -> None:
-        self._step(RecordHandoff(handoff))
+        self._step(SaveHandoff(handoff))
 
     def drop(self, name: str) -> None:
         self._step(DropHandoff(name))
@@ -71,7 +71,7 @@ class Journal:
         self.publish()
 
     def publish(self) -> None:
-        """On a primary, send the records to the replicas if they have changed."""
+        """On a primary, send the handoffs to the replicas if they have changed."""
         text = self._text
         stream = self._stream
         if text == self._published or stream.is_frozen:
@@ -99,19 +99,19 @@ class Journal:
             self.copy(argument.removeprefix(GETACK_PREFIX))
 
     def copy(self, text: bytes) -> None:
-        """On a replica, adopt the primary's records."""
+        """On a replica, adopt the primary's handoffs."""
         try:
-            records = parse_handoffs(text.decode("latin-1"))
+            handoffs = parse_handoffs(text.decode("latin-1"))
         except ValueError as problem:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
         self._published = text
         if not self.is_published and self.view.myself.is_replica:
-            if self.records.keys() - {record.name for record in records}:
+            if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
                 if self._aof.is_whole:  # or a power failure would bring the deleted copy back
                     self._context.effects.append(FsyncAofInBackground())
-            self._cluster.step(HandoffsCopied(records))
+            self._cluster.step(HandoffsCopied(handoffs))
             self._cluster.update_gates()
 
     @property
@@ -120,7 +120,7 @@ class Journal:
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.records.values()).encode()
+        return format_handoffs(self.handoffs.values()).encode()
 
     # --- confirming --------------------------------------------------------------------------------
 
@@ -134,7 +134,7 @@ class Journal:
         return self._is_replicated("", 0, 0)
 
     def is_confirmed(self) -> bool:
-        """Whether the records of earlier turns are on disk and on all working replicas."""
+        """Whether the handoffs of earlier turns are on disk and on all working replicas."""
         if self.save_error or self._stream.is_frozen or not self.is_published:
             return False
         if self._position[0] != self._stream.history.replid:
@@ -142,7 +142,7 @@ class Journal:
         return self._is_replicated(*self._position)
 
     def confirm_records(self) -> Steps:
-        """Wait until the records would survive a restart or a failover."""
+        """Wait until the handoffs would survive a restart or a failover."""
         yield AT_ONCE  # nodes.conf is saved at the end of the turn
         while not self.is_confirmed():
             yield WAIT

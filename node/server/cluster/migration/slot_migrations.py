@@ -4,7 +4,7 @@ A migration is a generator. The runtime calls `advance` in turns of their own, s
 commands and after the effects of the previous step.
 
 A *turn* is one iteration of the event loop. The *grant* is the source's permission for the target to claim
-the slots. After it, a migration cannot simply roll back. A migration's *record* is its stage, saved in
+the slots. After it, a migration cannot simply roll back. A migration's *handoff* is its stage, saved in
 nodes.conf and sent to the replicas.
 """
 
@@ -17,7 +17,7 @@ from functools import cached_property, partial
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import paused_slots
-from shoal.cluster.state.handoff_records import Stage
+from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.view import Node
@@ -40,7 +40,7 @@ from shoal.node.server.replay import Replay
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
@@ -100,9 +100,9 @@ class SlotMigrations:
         Only an AOF is sure to have their keys.
         """
         if not self._context.config.appendonly:
-            for record in list(self.journal.records.values()):
-                if record.stage is Stage.ACCEPTED and record.slots & paused_slots(self._view):
-                    self.journal.write(replace(record, stage=Stage.DISCARDING))
+            for handoff in list(self.journal.handoffs.values()):
+                if handoff.stage is Stage.ACCEPTED and handoff.slots & paused_slots(self._view):
+                    self.journal.write(replace(handoff, stage=Stage.DISCARDING))
 
     # --- starting and stopping ---------------------------------------------------------------------
 
@@ -160,19 +160,19 @@ class SlotMigrations:
         """Tell a source whose grant got no answer whether this shard will never take the slots.
 
         True lets the source serve them again. So a running import is failed, and neither this primary's disk
-        nor its replicas may have a record that accepts the grant. A replaced source gets no refusal, because
+        nor its replicas may have a handoff that accepts the grant. A replaced source gets no refusal, because
         it would take the slots from its successor.
         """
         owners = [node for node in self._view.nodes.values() if node.slot_bits & slots]
         job = self.jobs.get(name)
-        record = self.journal.records.get(name)
+        handoff = self.journal.handoffs.get(name)
         if job is not None and job in self._importers:
             job.decide(State.FAILED, "Connection lost to the source")
             self.wake()
         return (
             self._is_primary
-            and not self._view.awaiting_failover
-            and (record is None or record.stage is not Stage.ACCEPTED)
+            and not self._view.feigns_failure
+            and (handoff is None or handoff.stage is not Stage.ACCEPTED)
             and not slots & ~Shard.of(self._view, source).slots
             and all(owner.config_epoch <= source.config_epoch for owner in owners)
             and self.journal.is_confirmed()
@@ -209,7 +209,7 @@ class SlotMigrations:
     def wake(self) -> None:
         """Request a call of `advance`, because something has happened that a migration may wait for."""
         if self.has_work:
-            self._context.effects.append(AdvanceMigrations())
+            self._context.effects.append(AdvancePeerTasks())
 
     def advance(self) -> int | None:
         """Run one step of each migration. Returns the delay before the next call, or None when idle."""
@@ -239,8 +239,8 @@ class SlotMigrations:
         return min(delays, default=None)
 
     def _has_lost_slots(self, job: Job) -> bool:
-        """Whether a migration is past its grant, has no record any more, and left us none of its slots."""
-        is_handed_over = job.state is State.GRANTED and job.name not in self.journal.records
+        """Whether a migration is past its grant, has no handoff any more, and left us none of its slots."""
+        is_handed_over = job.state is State.GRANTED and job.name not in self.journal.handoffs
         return is_handed_over and not job.slots & self._view.myself.slot_bits
 
     @property
@@ -256,14 +256,14 @@ class SlotMigrations:
             or gates.is_script_suspended
             or gates.loading
             or gates.durability_problem
-            or self._view.awaiting_failover
+            or self._view.feigns_failure
         )
 
     def _adopt_records(self) -> None:
         """Continue the migrations from before a restart or a promotion."""
-        for record in self.journal.records.values():
-            if self.jobs.get(record.name) not in self.running:
-                job = self._add_job(record.name, record.slots, record.peer, is_export=record.is_export)
+        for handoff in self.journal.handoffs.values():
+            if self.jobs.get(handoff.name) not in self.running:
+                job = self._add_job(handoff.name, handoff.slots, handoff.peer, is_export=handoff.is_export)
                 self._run(job, self._completion.steps(job))
 
     def _watch_replicas(self) -> None:
@@ -272,7 +272,7 @@ class SlotMigrations:
         How it arises: a replica cannot reach its primary, but the other nodes can reach it.
         Why it matters: it is never marked FAIL, so no step is confirmed, and the source buffers all writes.
         The rule: a migration that can still roll back does so. After that, the replica might take over
-        without a record that it needs, so we keep waiting and report it.
+        without a handoff that it needs, so we keep waiting and report it.
         """
         context = self._context
         steady_ms = context.keyspace.steady_ms

@@ -28,7 +28,7 @@ from shoal.node.server.cluster.shard_queries.scope import serves_reads
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session
 
 CANNOT_WAIT = "ERR This command needs other nodes, so it cannot run in a transaction or a script"
@@ -95,7 +95,7 @@ class ShardQueries:
         self._waiting[gather] = _Waiting(session, blocked, self._table.find(list(query.command)).is_write)
         self._send_due(gather)
         if len(self._waiting) == 1:
-            context.effects.append(AdvanceMigrations())  # from then on, `advance` asks for its next call
+            context.effects.append(AdvancePeerTasks())  # from then on, `advance` asks for its next call
         return NO_REPLY
 
     def _can_answer_alone(self, session: Session | None, query: ShardQuery) -> bool:

@@ -39,7 +39,7 @@ from shoal.node.server.jobs.schedule import NEVER
 from shoal.node.server.scripting.functions import Functions
 from shoal.node.server.state.client_state import AwaitsMajority, BlockReason
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import AdvanceMigrations
+from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.gates import SHARED_IN_TRANSACTION
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import Propagation
@@ -119,8 +119,8 @@ class SharedState:
         self.config_edits.read_users()
         if self._context.config.cluster_shared_state:
             self._turn_on()
-            self._context.gates.awaits_records = True
-            self._context.gates.records_due_ms = NEVER
+            self._context.gates.awaits_shared_state = True
+            self._context.gates.shared_state_due_ms = NEVER
 
     def join(self, view: ClusterView, links: PeerLinks) -> None:
         """Begin to exchange entries. Call this once the cluster's state machine runs."""
@@ -128,8 +128,8 @@ class SharedState:
         self.peers = Peers(self._context, view, links, self.store, self._local_copies.local_entries)
         self.store.on_saved = self._publish_digest
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
-        self._context.gates.awaits_records = False
-        self._context.gates.records_due_ms = 0
+        self._context.gates.awaits_shared_state = False
+        self._context.gates.shared_state_due_ms = 0
         if self.is_on:
             self._begin()
         self._apply_config()
@@ -260,14 +260,14 @@ class SharedState:
         gates = self._context.gates
         assert context.cluster is not None
         is_behind = self.is_on and not self.has_caught_up
-        context.cluster.settings.awaits_records = is_behind
+        context.cluster.settings.awaits_shared_state = is_behind
         must_hold = is_behind and self._has_voters
-        if must_hold and not gates.awaits_records:
-            gates.awaits_records = True
-            gates.records_due_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
-        elif gates.awaits_records and not must_hold:
-            gates.awaits_records = False
-            gates.records_due_ms = 0
+        if must_hold and not gates.awaits_shared_state:
+            gates.awaits_shared_state = True
+            gates.shared_state_due_ms = context.keyspace.steady_ms + reply_timeout_ms(context)
+        elif gates.awaits_shared_state and not must_hold:
+            gates.awaits_shared_state = False
+            gates.shared_state_due_ms = 0
             self._must_resume_clients = True
             self._wake()
 
@@ -282,7 +282,7 @@ class SharedState:
 
     def _wake(self) -> None:
         """Request a call of `advance`. The runtime drives it together with the slot migrations."""
-        self._context.effects.append(AdvanceMigrations())
+        self._context.effects.append(AdvancePeerTasks())
 
     # --- progress ----------------------------------------------------------------------------------
 
@@ -322,8 +322,8 @@ class SharedState:
             self.peers.advance(is_in_round=True)
             if self.peers.has_heard_majority() and not self.peers.awaits_stragglers(ANY_VERSION):
                 break
-            if 0 < gates.records_due_ms <= self._context.keyspace.steady_ms:
-                gates.records_due_ms = 0
+            if 0 < gates.shared_state_due_ms <= self._context.keyspace.steady_ms:
+                gates.shared_state_due_ms = 0
                 missing = self.peers.describe_missing(ANY_VERSION)
                 self._context.log(Level.WARNING, f"No keys are served until a majority answers: {missing}")
             yield

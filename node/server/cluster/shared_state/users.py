@@ -255,7 +255,7 @@ class SharedUsers:
         acl = self._acl
         users = {entry.name: self._user_of(entry) for entry in entries if entry.value}
         cluster = self._context.cluster
-        if cluster is not None and cluster.settings.awaits_records and len(cluster.view.nodes) > 1:
+        if cluster is not None and cluster.settings.awaits_shared_state and len(cluster.view.nodes) > 1:
             acl.disconnect_outdated_logins(users)
         acl.update(users, [entry.name for entry in entries if not entry.value and entry.name != DEFAULT])
         password = self._context.config.requirepass.encode("utf-8", "surrogateescape")

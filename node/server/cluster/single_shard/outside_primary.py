@@ -25,7 +25,7 @@ def check_may_follow(context: ServerContext, *, is_no_one: bool) -> None:
         return
     if len(context.keyspace):
         raise CommandError("ERR REPLICAOF not allowed: this shard has keys, which a full sync would delete.")
-    if context.cluster.terms is not None:
+    if context.cluster.is_durable:
         raise CommandError("ERR REPLICAOF not allowed in durable mode. Turn that on after the move.")
 
 

@@ -14,7 +14,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.health import Report
+    from shoal.cluster.state.health import HealthReport
     from shoal.cluster.state.view import ClusterView, Node
 
 Fields = dict[str, str | int]
@@ -52,7 +52,7 @@ class SentinelView:
         others = [node for node in self._view.others() if node.ip and not node.handshake]
         return [node for node in others if self.sentinel_address(node)]
 
-    def _report_of(self, node: Node) -> Report | None:
+    def _report_of(self, node: Node) -> HealthReport | None:
         """Return a node's latest health report, which has its Sentinel port and the state of its link."""
         return None if self._cluster is None else self._cluster.report_of(node)
 

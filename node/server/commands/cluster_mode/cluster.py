@@ -43,7 +43,7 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
     )
     assert server.slot_migrations is not None
     text += b"cluster_slot_migration_active_tasks:%d\r\n" % len(server.slot_migrations.running)
-    if server.config.cluster_seeds or cluster.view.spec is not None:
+    if server.config.cluster_seeds or cluster.view.is_self_managing:
         text += _spec_info(cluster)
     if (shared := server.shared_state).is_on:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
@@ -67,17 +67,17 @@ def _info_lines(fields: Mapping[str, object]) -> bytes:
 
 
 def _spec_info(cluster: ClusterMode) -> bytes:
-    spec, plan = cluster.view.spec, cluster.machine.plan
-    record = cluster.view.record
+    desired, plan = cluster.view.desired_state, cluster.machine.plan
+    table = cluster.view.fencing_table
     fields = {
-        "cluster_id": spec.cluster_id if spec else "",
-        "cluster_layout": spec.layout if spec else "",
-        "cluster_layout_version": spec.version if spec else "",
-        "cluster_layout_state": plan.state if spec else "",
+        "cluster_id": desired.cluster_id if desired else "",
+        "cluster_layout": desired.layout if desired else "",
+        "cluster_layout_version": desired.version if desired else "",
+        "cluster_layout_state": plan.state if desired else "",
         "cluster_layout_step": plan.step or "",
         "cluster_layout_obstacle": plan.obstacle.replace(":", ","),
         "cluster_layout_warning": cluster.machine.layout_warning,
-        "cluster_keepers": ",".join(sorted(record.keepers.ids)) if record.has_started else "",
+        "cluster_keepers": ",".join(sorted(table.acceptors.ids)) if table.has_started else "",
         "cluster_leaving": int(cluster.view.is_leaving),
         "cluster_founding_obstacle": cluster.machine.bootstrap_obstacle.replace(":", "."),  # as below
     }

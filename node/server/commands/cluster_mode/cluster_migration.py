@@ -153,7 +153,7 @@ def find_target(view: ClusterView, node_id: bytes) -> Node:
 
 
 def check_can_migrate(view: ClusterView, slots: int) -> None:
-    if not view.myself.is_primary or view.awaiting_failover:
+    if not view.myself.is_primary or view.feigns_failure:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if view.myself.is_witness:
         raise CommandError("ERR This node is a witness and holds no data")

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from shoal.cluster.slot_owners.handoffs import recorded_slots
+from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.state.handoff_records import Handoff, Stage, format_handoffs
+from shoal.cluster.state.handoff_state import Handoff, Stage, format_handoffs
 from shoal.cluster.state.view import Node
 from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
@@ -110,7 +110,7 @@ def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
     migrations, view = migrations_of(session), cluster_of(session).view
     if slots & ~source.slot_bits:
         return "does not agree about current slot ownership"
-    if slots & recorded_slots(view, *Stage):
+    if slots & slots_in_stages(view, *Stage):
         return "has another migration of these slots"
     if len(view.myself.replicas) < session.server.config.cluster_durable_replicas:
         return "has fewer replicas than cluster-durable-replicas"
@@ -124,7 +124,7 @@ def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...])
     migrations = session.server.slot_migrations
     if migrations is not None and kind in (protocol.ESTABLISH, protocol.FINISH):
         records = [
-            record for record in migrations.journal.records.values() if record.name.encode() not in args
+            record for record in migrations.journal.handoffs.values() if record.name.encode() not in args
         ]
         if kind == protocol.ESTABLISH:
             source, name, slots = _parse(args)

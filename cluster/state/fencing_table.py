@@ -1,11 +1,7 @@
-"""The cluster record: what a node must know before it leads a durable shard or claims migrated slots.
+"""The fencing table: what a node must know before it leads a durable shard or claims migrated slots.
 
 It is a state-based CRDT: each part only grows, so copies converge in whatever order they are merged.
-voters/keepers.py replicates it to its *keepers*, the voters that save it.
-
-A *handoff* is the saved state of an atomic slot migration. A *floor* is one move of all slots, with which
-compaction replaces the moves of finished migrations. To be *fenced* means that a node may not act on its old
-state.
+voters/fencing.py replicates it to a quorum of the voters.
 """
 
 from __future__ import annotations
@@ -16,7 +12,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from shoal.cluster.slot_sets import ALL_SLOTS, without
-from shoal.cluster.state.handoff_records import format_ranges, parse_ranges
+from shoal.cluster.state.handoff_state import format_ranges, parse_ranges
 from shoal.cluster.state.markers import (
     NO_POSITION,
     NO_TERM,
@@ -31,8 +27,8 @@ from shoal.cluster.state.markers import (
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 
 MODULE_ID = int.from_bytes(b"ShoalRec")
-CACHED_MOVES = 1024
-"""Each save and each packet has all moves, and at most a few are new."""
+CACHED_MIGRATIONS = 1024
+"""Each save and each packet has all migrations, and at most a few are new."""
 CACHED_ENTRIES = 512
 """Likewise for the shards."""
 CACHED_COPIES = 4
@@ -62,7 +58,7 @@ class ShardEntry(NamedTuple):
         return other.position < self.position or self.members <= other.members
 
 
-class Move(NamedTuple):
+class MigrationEntry(NamedTuple):
     """The latest migration of some slots. It fences the earlier ones."""
 
     epoch: int
@@ -75,9 +71,9 @@ class Move(NamedTuple):
     """The slots, as a bit set."""
 
 
-def floor_at(epoch: int) -> Move:
-    """The move that replaces all moves with a smaller epoch. See voters/compaction.py."""
-    return Move(epoch, 0, "", ALL_SLOTS)
+def floor_at(epoch: int) -> MigrationEntry:
+    """The migration that replaces all migrations with a smaller epoch. See voters/compaction.py."""
+    return MigrationEntry(epoch, 0, "", ALL_SLOTS)
 
 
 class Watermark(NamedTuple):
@@ -97,111 +93,115 @@ class Watermark(NamedTuple):
         return cls(parse_number(epoch), membership)
 
 
-class _Moves(tuple[Move, ...]):
-    """Moves that are formatted only once, however often the rest of their record changes."""
+class _Migrations(tuple[MigrationEntry, ...]):
+    """Migrations that are formatted only once, however often the rest of their table changes."""
 
     @cached_property
     def text(self) -> str:
-        return ",".join(map(_format_move, self))
+        return ",".join(map(_format_migration, self))
 
 
-class Record(NamedTuple):
-    """A copy of the cluster record, or an update that has only the parts to be merged into one."""
+class FencingTable(NamedTuple):
+    """A copy of the fencing table, or an update that has only the parts to be merged into one."""
 
     shards: Mapping[str, ShardEntry] = MappingProxyType({})
     """The entries of the durable shards, by shard ID."""
-    moves: tuple[Move, ...] = ()
+    migrations: tuple[MigrationEntry, ...] = ()
     """The latest migrations, newest first. A slot is in at most one."""
     epoch: int = 0
     """The greatest current epoch in which a node has asked to claim slots."""
-    keepers: VoterList = FIRST_LIST
+    acceptors: VoterList = FIRST_LIST
     """The nodes of which a quorum must save each update. Here, an empty group means nobody."""
     ballot: Ballot = NO_TERM
-    """The greatest known ballot for a change of `keepers`."""
+    """The greatest known ballot for a change of `acceptors`."""
 
     @property
     def has_started(self) -> bool:
-        """Whether all nodes have saved the first keepers. Until then, those do not count."""
-        return bool(self.keepers.groups[0])
+        """Whether all nodes have saved the first acceptors. Until then, those do not count."""
+        return bool(self.acceptors.groups[0])
 
     @property
     def floor_epoch(self) -> int:
         """The epoch below which compaction has fenced all handoffs, or 0."""
-        if sum(move.slots for move in self.moves) != ALL_SLOTS:
+        if sum(migration.slots for migration in self.migrations) != ALL_SLOTS:
             return 0
-        oldest = min(self.moves)
+        oldest = min(self.migrations)
         return 0 if oldest.source_shard else oldest.epoch
 
     def entry(self, shard: str) -> ShardEntry:
         return self.shards.get(shard, _NO_ENTRY)
 
-    def merge(self, other: Record) -> Record:
-        """Return the record that has the newer value of each part. Unchanged parts keep their identity."""
+    def merge(self, other: FencingTable) -> FencingTable:
+        """Return the table that has the newer value of each part. Unchanged parts keep their identity."""
         changed = {
             shard: self.entry(shard).merge(entry)
             for shard, entry in other.shards.items()
             if entry != self.entry(shard)
         }
-        return Record(
+        return FencingTable(
             shards={**self.shards, **changed} if changed else self.shards,
-            moves=self._merge_moves(other.moves),
+            migrations=self._merge_migrations(other.migrations),
             epoch=max(self.epoch, other.epoch),
-            keepers=other.keepers if other.keepers.version > self.keepers.version else self.keepers,
+            acceptors=other.acceptors if other.acceptors.version > self.acceptors.version else self.acceptors,
             ballot=max(self.ballot, other.ballot),
         )
 
-    def includes(self, other: Record) -> bool:
-        """Whether `other` has nothing newer than this record."""
+    def includes(self, other: FencingTable) -> bool:
+        """Whether `other` has nothing newer than this table."""
         if other.epoch > self.epoch or other.ballot > self.ballot:
             return False
-        if other.keepers.version > self.keepers.version:
+        if other.acceptors.version > self.acceptors.version:
             return False
         for shard, entry in other.shards.items():
             if not self.entry(shard).includes(entry):
                 return False
-        return self._merge_moves(other.moves) == self.moves
+        return self._merge_migrations(other.migrations) == self.migrations
 
-    def _merge_moves(self, moves: tuple[Move, ...]) -> tuple[Move, ...]:
-        is_known = moves[0] in self.moves if len(moves) == 1 else moves in ((), self.moves)
-        return self.moves if is_known else _latest((*self.moves, *moves))
+    def _merge_migrations(self, migrations: tuple[MigrationEntry, ...]) -> tuple[MigrationEntry, ...]:
+        is_known = (
+            migrations[0] in self.migrations if len(migrations) == 1 else migrations in ((), self.migrations)
+        )
+        return self.migrations if is_known else _latest((*self.migrations, *migrations))
 
     def __str__(self) -> str:
-        """Format the record. The ballot's node ID comes last, so that a truncated text is invalid."""
+        """Format the table. The ballot's node ID comes last, so that a truncated text is invalid."""
         shards = ",".join(map(_format_entry, sorted(self.shards.items())))
-        moves = self.moves if isinstance(self.moves, _Moves) else _Moves(self.moves)
-        return f"{shards};{moves.text};{self.epoch};{self.keepers};{self.ballot}"
+        migrations = (
+            self.migrations if isinstance(self.migrations, _Migrations) else _Migrations(self.migrations)
+        )
+        return f"{shards};{migrations.text};{self.epoch};{self.acceptors};{self.ballot}"
 
     def encode(self) -> bytes:
         return str(self).encode()
 
 
 _NO_ENTRY = ShardEntry()
-NO_RECORD = Record()
+EMPTY_TABLE = FencingTable()
 
 
-def _latest(moves: Iterable[Move]) -> tuple[Move, ...]:
-    """Keep only the greatest move of each slot, and combine moves that differ only in their slots."""
+def _latest(migrations: Iterable[MigrationEntry]) -> tuple[MigrationEntry, ...]:
+    """Keep only the greatest migration of each slot, and combine those that differ only in their slots."""
     kept: dict[tuple[int, int, str], int] = {}
     seen = 0
-    for move in sorted(moves, reverse=True):
-        kept[move[:3]] = kept.get(move[:3], 0) | without(move.slots, seen)
-        seen |= move.slots
-    return _Moves(Move(*key, slots) for key, slots in kept.items() if slots)
+    for migration in sorted(migrations, reverse=True):
+        kept[migration[:3]] = kept.get(migration[:3], 0) | without(migration.slots, seen)
+        seen |= migration.slots
+    return _Migrations(MigrationEntry(*key, slots) for key, slots in kept.items() if slots)
 
 
-@lru_cache(CACHED_MOVES)
-def _format_move(move: Move) -> str:
-    return "/".join(map(str, (*move[:3], format_ranges(move.slots))))
+@lru_cache(CACHED_MIGRATIONS)
+def _format_migration(migration: MigrationEntry) -> str:
+    return "/".join(map(str, (*migration[:3], format_ranges(migration.slots))))
 
 
-def parse_record(text: str) -> Record:
-    """Parse a record, ignoring parts that later versions may add. Raises ValueError."""
-    shards, moves, epoch, keepers, ballot = _parts(text, ";", 5)
-    return Record(
+def parse_fencing_table(text: str) -> FencingTable:
+    """Parse a table, ignoring parts that later versions may add. Raises ValueError."""
+    shards, migrations, epoch, acceptors, ballot = _parts(text, ";", 5)
+    return FencingTable(
         dict(map(_parse_entry, filter(None, shards.split(",")))),
-        _parse_moves(moves),
+        _parse_migrations(migrations),
         parse_number(epoch),
-        parse_voter_list(keepers),
+        parse_voter_list(acceptors),
         parse_term(ballot),
     )
 
@@ -228,13 +228,13 @@ def _parse_entry(text: str) -> tuple[str, ShardEntry]:
 
 
 @lru_cache(CACHED_COPIES)
-def _parse_moves(text: str) -> tuple[Move, ...]:
-    return _latest(map(_parse_move, filter(None, text.split(","))))
+def _parse_migrations(text: str) -> tuple[MigrationEntry, ...]:
+    return _latest(map(_parse_migration, filter(None, text.split(","))))
 
 
-@lru_cache(CACHED_MOVES)
-def _parse_move(text: str) -> Move:
+@lru_cache(CACHED_MIGRATIONS)
+def _parse_migration(text: str) -> MigrationEntry:
     epoch, target_epoch, shard, slots = _parts(text, "/", 4)
-    return Move(
+    return MigrationEntry(
         parse_number(epoch), parse_number(target_epoch), shard and parse_id(shard), parse_ranges(slots)
     )

@@ -1,6 +1,6 @@
-"""The durable records of atomic slot migrations, and their text form.
+"""Handoffs: the saved state of atomic slot migrations, and its text form.
 
-A record belongs to a shard. The primary writes it, and each replica keeps a copy in its own nodes.conf. The
+A handoff belongs to a shard. The primary writes it, and each replica keeps a copy in its own nodes.conf. The
 rules are in handoffs.py.
 """
 
@@ -15,9 +15,9 @@ from shoal.cluster.slots import SLOT_COUNT
 from shoal.support.lazy_dataclasses import dataclass
 
 HANDOFFS_FIELD = b"shoal-handoffs"
-"""The auxiliary field of a snapshot that holds the records."""
+"""The auxiliary field of a snapshot that holds the handoffs."""
 
-_match_record = re.compile(
+_match_handoff = re.compile(
     r"([0-9a-z]{40}):([a-z]+):([0-9a-z]{40}):([0-9a-z]{40}|):([0-9]{1,19})((?::[0-9]{1,5}-[0-9]{1,5})+)"
 ).fullmatch
 
@@ -39,13 +39,13 @@ class Stage(Enum):
     """The migration has failed, and the target deletes its copy."""
 
 
-YIELDING = (Stage.LEAVING, Stage.GIVEN)
+PAUSED_ON_SOURCE = (Stage.LEAVING, Stage.GIVEN)
 """The stages in which the source has its copy, but must not serve it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Handoff:
-    """One side's record of one migration.
+    """One side's state of one migration.
 
     `peer` is the id of the node at the other end. `peer_shard` finds its successor after a failover. The
     target's claim has a greater epoch than `epoch`.
@@ -60,11 +60,11 @@ class Handoff:
 
     @property
     def is_export(self) -> bool:
-        return self.stage in (*YIELDING, Stage.TRIMMING)
+        return self.stage in (*PAUSED_ON_SOURCE, Stage.TRIMMING)
 
 
 def format_handoffs(handoffs: Iterable[Handoff]) -> str:
-    """Format records as one word: `name:stage:peer:shard:epoch:0-9:20-29,...`."""
+    """Format handoffs as one word: `name:stage:peer:shard:epoch:0-9:20-29,...`."""
     return ",".join(
         f"{each.name}:{each.stage.value}:{each.peer}:{each.peer_shard}:{each.epoch}:{format_ranges(each.slots)}"
         for each in handoffs
@@ -77,7 +77,7 @@ def parse_handoffs(text: str) -> tuple[Handoff, ...]:
 
 
 def _parse(text: str) -> Handoff:
-    match = _match_record(text)
+    match = _match_handoff(text)
     if match is None:
         raise ValueError(f"{text[:200]!r} is not the record of a slot migration")
     name, stage, peer, shard, epoch, slots = match.groups()

@@ -3,14 +3,11 @@
 How it arises: the directive was set with CONFIG SET alone and the node restarts, or a new replica lacks it.
 Why it matters: such a node needs no term. If it became the primary, or came back as one with old data, the
 others would copy it and discard confirmed writes.
-The rule: a node without the directive is a follower if nodes.conf has a promise, or if it hears that its
-shard is durable. A follower promises and confirms like any member. It starts no election, and as a primary it
+The rule: a node without the directive enters the mode if nodes.conf has a promise, or if it hears that its
+shard is durable. It promises and confirms like any member. It starts no election, and as a primary it
 serves nothing, so that a replica with the directive replaces it.
 Why it ends: a replica leaves the mode when its primary has left. A primary leaves when no other node of the
 shard has the directive. A node that has left says so, and one that cannot say so sends no status.
-
-A *term* is a period with one leader, as in Raft. A node that *promises* a term confirms no write of an
-earlier one. A *status* is the message in which a node tells its shard its promise and how recent its data is.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, Status, TermState
+from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, TermState, TermStatus
 from shoal.cluster.state.view import Node
 
 QUIET_TIMEOUTS = 3
@@ -29,12 +26,12 @@ LACKS_DIRECTIVE = "the shard is in durable mode, and this node lacks cluster-dur
 
 
 def begin(context: Context) -> None:
-    """Enter durable mode as a follower."""
-    context.terms = TermState(context.myself.shard_id, context.marker, has_directive=False)
+    """Enter durable mode without the directive."""
+    context.durable_state = TermState(context.myself.shard_id, context.marker, has_directive=False)
 
 
-def begin_if_durable(context: Context, sender: Node, status: Status) -> None:
-    """Become a follower if this status shows that our shard is durable.
+def begin_if_durable(context: Context, sender: Node, status: TermStatus) -> None:
+    """Enter durable mode if this status shows that our shard is durable.
 
     While the mode is being turned on, only the primary's status counts.
     """
@@ -52,7 +49,7 @@ def has_durable_primary(context: Context, state: TermState) -> bool:
 
 
 def may_leave(context: Context, state: TermState) -> bool:
-    """Whether the mode has ended for this follower. Runs after every event."""
+    """Whether the mode has ended for this node. Runs after every event."""
     me = context.myself
     if me.is_replica:
         return me.primary is not None and _has_left(context, state, me.primary)
@@ -85,7 +82,7 @@ def _has_left(context: Context, state: TermState, node: Node) -> bool:
 
 def leave(context: Context) -> None:
     """Turn the mode off on this node, and tell the shard."""
-    context.terms = None
+    context.durable_state = None
     context.view.promised_term = NO_TERM
     context.view.saved_position = None
     context.view.retired = frozenset()
@@ -97,5 +94,5 @@ def leave(context: Context) -> None:
 def report_mode_off(context: Context, node: Node) -> None:
     """Tell `node` that this one is not in durable mode."""
     nodes = frozenset([context.myself.id])
-    status = Status(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
+    status = TermStatus(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
     exchange.send_status(context, node, MODULE_ID, status, every_ms=0)

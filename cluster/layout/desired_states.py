@@ -1,12 +1,12 @@
-"""Changes and replicates the spec: the desired layout, as one versioned value for the whole cluster.
+"""Changes and replicates the desired state: the layout, as one versioned value for the whole cluster.
 
 How it arises: each node has `cluster-layout` in its own configuration. Those differ during a rolling restart,
 after CONFIG SET, and when a new node starts from an old template.
 Why it matters: nodes with different desired states would add and drain the same shard for ever.
-The rule: the spec is a last-writer-wins register. Every node adopts and saves the greatest version that it
-sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart with a
-directive that it has not had before. A restarted member first hears from a quorum, so that its version is the
-greatest. A member's first directive is no change: it may date from the cluster's conversion.
+The rule: the desired state is a last-writer-wins register. Every node adopts and saves the greatest version
+that it sees. Only an operator's *change* writes a new version: CONFIG SET on a member, or a member's restart
+with a directive that it has not had before. A restarted member first hears from a quorum, so that its version
+is the greatest. A member's first directive is no change: it may date from the cluster's conversion.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from shoal.cluster.layout import discovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.desired_state import MODULE_ID, DesiredState, parse_desired_state
 from shoal.cluster.state.markers import Term, parse_id
-from shoal.cluster.state.spec import MODULE_ID, Spec, parse_spec
 from shoal.cluster.state.view import ClusterView, Link, Node
 
 UNKNOWN_NODE = 2
@@ -31,26 +31,26 @@ REJOIN_REQUEST = 3
 """A kind of notice: the sender was forgotten, and asks to be added again."""
 
 
-class SpecNotice(NamedTuple):
-    """The message in which a member tells another node its spec."""
+class LayoutNotice(NamedTuple):
+    """The message in which a member tells another node its desired state."""
 
     receiver: str
     """The ID of the intended receiver. Another node may have its address by now."""
-    spec: Spec
+    desired_state: DesiredState
     shard: str = ""
-    """The sender's shard ID. Only versions that support the cluster record send it."""
+    """The sender's shard ID. Only versions that support the fencing table send it."""
 
     def encode(self) -> bytes:
-        return f"{self.receiver} {self.spec} {self.shard}".encode()
+        return f"{self.receiver} {self.desired_state} {self.shard}".encode()
 
     @classmethod
-    def decode(cls, payload: bytes) -> SpecNotice:
+    def decode(cls, payload: bytes) -> LayoutNotice:
         """Parse a notice, ignoring fields that later versions may add. Raises ValueError."""
-        receiver, spec, *optional = payload.decode("ascii").split()
-        return cls(receiver, parse_spec(spec), parse_id(optional[0]) if optional else "")
+        receiver, desired, *optional = payload.decode("ascii").split()
+        return cls(receiver, parse_desired_state(desired), parse_id(optional[0]) if optional else "")
 
 
-# Changing the spec
+# Changing the desired state
 
 
 def start(context: LayoutContext) -> None:
@@ -75,23 +75,23 @@ def on_set(context: LayoutContext, layout: Layout) -> None:
 
 
 def advance(context: LayoutContext) -> None:
-    """Put a changed directive into the spec when that is possible, or else replicate the spec."""
+    """Put a changed directive into the desired state when that is possible, or else replicate that state."""
     view = context.view
     layout = context.settings.layout
     pending = context.pending_layout
-    if view.spec is None:
+    if not view.is_self_managing:
         if layout is not None and (pending or context.myself.owns_slots):
             _write_first_version(context, layout)
     elif pending and not view.started_with:
         _clear_pending(context)  # a member's first directive is no change
-    elif pending and view.is_majority_where(lambda node: node.is_myself or node.spec):
+    elif pending and view.is_majority_where(lambda node: node.is_myself or node.desired_state):
         _write_next_version(context, pending)
     else:
         _announce(context)
 
 
 def _write_first_version(context: LayoutContext, layout: Layout) -> None:
-    """Give a cluster that was created by hand its first spec, once all slots are assigned.
+    """Give a cluster that was created by hand its first desired state, once all slots are assigned.
 
     Several nodes may do so at once. To agree on the cluster ID, they use the ID of the shard with slot 0.
     """
@@ -99,17 +99,20 @@ def _write_first_version(context: LayoutContext, layout: Layout) -> None:
     owner = view.slot_owner[0]
     if view.assigned_bits == ALL_SLOTS and owner is not None and owner.shard_id:
         version = Term(0, context.myself.id)
-        _adopt(context, Spec(version, owner.shard_id, layout, _former_shards(view, layout)))
+        _adopt(context, DesiredState(version, owner.shard_id, layout, _former_shards(view, layout)))
 
 
 def _write_next_version(context: LayoutContext, layout: Layout) -> None:
     """Make `layout` the desired state of the whole cluster."""
     view = context.view
-    if view.spec is None:
+    if view.desired_state is None:
         _write_first_version(context, layout)
-    if view.spec is not None:
-        version = Term(view.spec.version.number + 1, context.myself.id)
-        _adopt(context, Spec(version, view.spec.cluster_id, layout, _former_shards(view, layout)))
+    if view.desired_state is not None:
+        version = Term(view.desired_state.version.number + 1, context.myself.id)
+        _adopt(
+            context,
+            DesiredState(version, view.desired_state.cluster_id, layout, _former_shards(view, layout)),
+        )
     _clear_pending(context)
 
 
@@ -126,25 +129,27 @@ def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
     Resharding that is under way goes on, towards the new layout. Setting the current layout again is no
     change, so the shards that an operator has added stay.
     """
-    if view.spec is not None and (view.spec.former_shards is not None or view.spec.layout == layout):
-        return view.spec.former_shards
+    if view.desired_state is not None and (
+        view.desired_state.former_shards is not None or view.desired_state.layout == layout
+    ):
+        return view.desired_state.former_shards
     shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
     is_met = len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS
     return None if is_met else tuple(shards)
 
 
 def count_as_new(context: LayoutContext, shard_id: str) -> None:
-    """Remove a shard from the spec's former shards, so that resharding drains it first or fills it up."""
-    spec = context.view.spec
-    if spec is not None and spec.former_shards and shard_id in spec.former_shards:
-        rest = tuple(each for each in spec.former_shards if each != shard_id)
-        _adopt(context, spec._replace(former_shards=rest))
+    """Remove a shard from those that predate the resharding, so that it is drained first or filled up."""
+    desired = context.view.desired_state
+    if desired is not None and desired.former_shards and shard_id in desired.former_shards:
+        rest = tuple(each for each in desired.former_shards if each != shard_id)
+        _adopt(context, desired._replace(former_shards=rest))
 
 
 def finish_resharding(context: LayoutContext) -> None:
-    """Record in the spec that no more slots have to move."""
-    if context.view.spec is not None:
-        _adopt(context, context.view.spec._replace(former_shards=None))
+    """Record in the desired state that no more slots have to move."""
+    if context.view.desired_state is not None:
+        _adopt(context, context.view.desired_state._replace(former_shards=None))
 
 
 def _save_directives(context: LayoutContext, layouts: tuple[Layout, ...]) -> None:
@@ -154,55 +159,57 @@ def _save_directives(context: LayoutContext, layouts: tuple[Layout, ...]) -> Non
         context.persist(fsync=True)
 
 
-def _adopt(context: LayoutContext, spec: Spec) -> None:
-    """Save a newer spec, and pass it on."""
+def _adopt(context: LayoutContext, desired: DesiredState) -> None:
+    """Save a newer desired state, and pass it on."""
     view = context.view
-    assert view.spec is None or spec.rank >= view.spec.rank, "a last-writer-wins register never goes back"
-    if view.spec is None or view.spec.layout != spec.layout:
-        context.log(Level.NOTICE, f"cluster-layout {spec.layout} is in force.")
-    view.spec = spec
+    assert view.desired_state is None or desired.rank >= view.desired_state.rank, (
+        "a last-writer-wins register never goes back"
+    )
+    if view.desired_state is None or view.desired_state.layout != desired.layout:
+        context.log(Level.NOTICE, f"cluster-layout {desired.layout} is in force.")
+    view.desired_state = desired
     context.persist(fsync=True)
     context.changed()
     _announce(context)
 
 
-# Replicating the spec
+# Replicating the desired state
 
 
 def on_connected(context: LayoutContext, link_id: int) -> None:
-    """Send our spec as the first packet on a new link, so that the peer can check the cluster ID."""
+    """Send our desired state as the first packet on a new link, so that the peer can check the cluster ID."""
     link = context.view.links.get(link_id)
     if link is not None and link.node is not None:
         link.connected = True
         send(context, link.node.id, link, QUESTION)
 
 
-def receive(context: LayoutContext, sender: Node, notice: SpecNotice, kind: int, link: Link) -> None:
-    """Adopt a member's spec if it is newer, and reply if asked. A node without the directive does so too."""
-    sender.spec = notice.spec
-    sender.knows_record = bool(notice.shard)
-    if not sender.knows_record:
-        sender.record = None
-    if context.view.spec is None or notice.spec.rank > context.view.spec.rank:
-        _adopt(context, notice.spec)
+def receive(context: LayoutContext, sender: Node, notice: LayoutNotice, kind: int, link: Link) -> None:
+    """Adopt a member's desired state if it is newer, and reply if asked, even without `cluster-layout`."""
+    sender.desired_state = notice.desired_state
+    sender.supports_fencing = bool(notice.shard)
+    if not sender.supports_fencing:
+        sender.fencing_table = None
+    if context.view.desired_state is None or notice.desired_state.rank > context.view.desired_state.rank:
+        _adopt(context, notice.desired_state)
     if kind in (QUESTION, REJOIN_REQUEST):
         send(context, sender.id, link, REPORT)
 
 
 def _announce(context: LayoutContext) -> None:
-    """Send our spec to the peers that have another one, or may have forgotten us."""
+    """Send our desired state to the peers that have another one, or may have forgotten us."""
     view = context.view
-    assert view.spec is not None, "only a self-managing cluster has one to announce"
+    assert view.desired_state is not None, "only a self-managing cluster has one to announce"
     kind = REJOIN_REQUEST if context.controller.is_rejoining else QUESTION
     for node in view.others():
         may_have_forgotten_us = node.inbound_link not in view.links
-        if node.spec != view.spec or may_have_forgotten_us:
-            notice = SpecNotice(node.id, view.spec, view.myself.shard_id)
+        if node.desired_state != view.desired_state or may_have_forgotten_us:
+            notice = LayoutNotice(node.id, view.desired_state, view.myself.shard_id)
             exchange.send_status(context, node, MODULE_ID, notice, kind, every_ms=retry_ms(context))
 
 
 def send(context: LayoutContext, receiver: str, link: Link | None, kind: int) -> None:
-    """Send one notice on this link, if we have a spec."""
-    if context.view.spec is not None:
-        notice = SpecNotice(receiver, context.view.spec, context.myself.shard_id)
+    """Send one notice on this link, if we have a desired state."""
+    if context.view.desired_state is not None:
+        notice = LayoutNotice(receiver, context.view.desired_state, context.myself.shard_id)
         context.send(link, Module(context.header(), MODULE_ID, kind, notice.encode()))

@@ -15,11 +15,11 @@ from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
-    AdvanceMigrations,
+    AdvancePeerTasks,
     ClosePeerLink,
     FsyncAofInBackground,
-    MigrationEffect,
     OpenPeerLink,
+    PeerTaskEffect,
     SendToPeer,
 )
 
@@ -94,7 +94,7 @@ class _Connection:
             self._is_backed_up = self._system.Event()
 
 
-class MigrationDriver:
+class PeerTaskDriver:
     """Performs the effects of `SlotMigrations`, `ShardQueries` and `SharedState`, which share `PeerLinks`."""
 
     def __init__(
@@ -115,9 +115,9 @@ class MigrationDriver:
         self._is_due = self._system.Event()
         nursery.start_soon(self._run)
 
-    def perform(self, effect: MigrationEffect) -> None:
+    def perform(self, effect: PeerTaskEffect) -> None:
         match effect:
-            case AdvanceMigrations():
+            case AdvancePeerTasks():
                 self._wake()
             case FsyncAofInBackground():
                 self._nursery.start_soon(self._fsync_aof)

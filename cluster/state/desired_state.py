@@ -1,4 +1,4 @@
-"""The spec of a self-managing cluster, as nodes.conf stores it. The rules are in layout/specs.py."""
+"""The desired state of a self-managing cluster. The rules are in layout/desired_states.py."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.state.markers import Term, parse_id, parse_number, parse_term
 
 MODULE_ID = int.from_bytes(b"ShoalCha")
-"""The spec travels in MODULE messages, which other servers ignore."""
+"""The desired state travels in MODULE messages, which other servers ignore."""
 
 
-class Spec(NamedTuple):
-    """A cluster's identity and desired state. Of two specs, the one with the greater rank is in force."""
+class DesiredState(NamedTuple):
+    """A cluster's identity and intended size. Of two, the one with the greater rank is in force."""
 
     version: Term
     """A counter, and the node that wrote this version."""
@@ -28,7 +28,7 @@ class Spec(NamedTuple):
 
     @property
     def rank(self) -> tuple[Term, str, Layout, bool, int, tuple[str, ...]]:
-        """The sort key of specs: the version, and then the progress of its resharding.
+        """The sort key of desired states: the version, and then the progress of its resharding.
 
         Progress writes no new version, so that it cannot override an operator's next change.
         """
@@ -56,7 +56,7 @@ def parse_layouts(text: str) -> tuple[Layout, ...]:
     return tuple(map(parse_layout, text.split("+")))
 
 
-def parse_spec(text: str) -> Spec:
+def parse_desired_state(text: str) -> DesiredState:
     version, cluster_id, layout, *rest = text.split("/", 3)
     former = tuple(map(parse_id, filter(None, rest[0].split("+")))) if rest else None
-    return Spec(parse_term(version), parse_id(cluster_id), parse_layout(layout), former)
+    return DesiredState(parse_term(version), parse_id(cluster_id), parse_layout(layout), former)
