@@ -34,16 +34,16 @@ from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership import forgetting, links
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, handoffs, ownership, setslot
+from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.voters import reconfiguration
 
 BUS_PORT_OFFSET = 10000
@@ -126,7 +126,7 @@ def _forget(context: MachineContext, node_id: str) -> None:
             context.view.forgotten_voters |= {node_id}
             context.persist(fsync=True)
         elif not (
-            gossip.is_forgotten(context, node_id) or node_id in context.view.fencing_table.acceptors.ids
+            forgetting.is_forgotten(context, node_id) or node_id in context.view.fencing_table.acceptors.ids
         ):
             raise AdminError(f"Unknown node {node_id}")
         return
@@ -134,7 +134,7 @@ def _forget(context: MachineContext, node_id: str) -> None:
         raise AdminError("I tried hard but I can't forget myself...")
     if node is context.myself.primary:
         raise AdminError("Can't forget my master!")
-    gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
+    forgetting.forget_node(context, node, context.settings.blacklist_ttl_s)
 
 
 def _replicate(context: MachineContext, node_id: str) -> None:
@@ -150,7 +150,7 @@ def _replicate(context: MachineContext, node_id: str) -> None:
     if me.is_primary:
         handoffs.refuse_if_migrating(context, ALL_SLOTS)
     if node is not me.primary:
-        ownership.become_replica(context, node)
+        own_role.become_replica(context, node)
 
 
 def _known_node(context: Context, node_id: str) -> Node:
@@ -173,7 +173,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
         handoffs.refuse_if_migrating(context, ALL_SLOTS)
     if hard:
         me.shard_id = context.random_id()
-    ownership.leave_shard(context)
+    own_role.leave_shard(context)
     view.unassign(ALL_SLOTS)
     for node in view.others():
         links.forget(context, node)

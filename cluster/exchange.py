@@ -13,7 +13,7 @@ from typing import Protocol
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 REPORT = 0
 """The kind of a message that needs no reply."""

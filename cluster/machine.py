@@ -22,8 +22,8 @@ from __future__ import annotations
 from random import Random
 
 from shoal.cluster import admin, packets, quiescence
-from shoal.cluster.bus.messages import Header, Publish
-from shoal.cluster.durable import terms
+from shoal.cluster.bus.messages import Header
+from shoal.cluster.durable import term_fencing, terms
 from shoal.cluster.effects import AnswerAdmin, Effect, Level, TopologyChanged
 from shoal.cluster.events import (
     AdminRequest,
@@ -64,6 +64,7 @@ from shoal.cluster.failover import (
     empty_restart,
     fast_failover,
     manual_failover,
+    own_progress,
     resignation,
     shard_data,
     successors,
@@ -72,20 +73,29 @@ from shoal.cluster.health import cluster_state, data_age, replica_progress, repo
 from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, gossip, hostnames, links
+from shoal.cluster.membership import failure_detection, hostnames, links, pings, publishing
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
-from shoal.cluster.slot_owners import handoffs, open_slots, outdated_handoffs, ownership, releases, setslot
+from shoal.cluster.slot_owners import (
+    handoffs,
+    open_slots,
+    outdated_handoffs,
+    own_role,
+    ownership,
+    releases,
+    setslot,
+)
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.health import HealthReport
 from shoal.cluster.state.history import History
 from shoal.cluster.state.names import safe_zone
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.saved import SavedConfig, restore_view, saved_config
 from shoal.cluster.state.shards import own_shard
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.ticks import Ticker
 from shoal.cluster.voters import fencing
 
@@ -327,7 +337,7 @@ class ClusterMachine:
             case MessageReceived():
                 packets.receive(context, event)
             case ReplicationProgress():
-                _record_progress(context, event)
+                own_progress.update(context, event)
             case ReplicasObserved():
                 replica_progress.observe(context, event)
                 return context.finish()  # the tick that follows runs the other rules
@@ -345,7 +355,7 @@ class ClusterMachine:
         context = self._context
         context.begin(now_ms)
         if isinstance(event, PublishToCluster):
-            _publish(context, event)
+            publishing.forward(context, event)
         else:
             packets.receive(context, event)
         return context.finish()
@@ -373,14 +383,14 @@ class ClusterMachine:
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:
-            ownership.follow_grandparent(context)
+            own_role.follow_grandparent(context)
             election.advance(context)
         if context.durable_state is not None:
             terms.advance(context, context.durable_state)
             if context.durable_state is None:
                 empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
-        ownership.follow_successor(context)
+        own_role.follow_successor(context)
         if context.view.handoffs:
             handoffs.advance(context)
         if context.settings.single_shard:
@@ -389,7 +399,7 @@ class ClusterMachine:
             fencing.follow_voters(context)
         shard_data.advance(context)
         cluster_state.update_state(context)
-        gossip.announce_changes(context)
+        pings.announce_changes(context)
         self._emit_changes()
 
     def _emit_changes(self) -> None:
@@ -421,7 +431,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     match event:
         case LinkConnected(link):
             desired_states.on_connected(context, link)
-            gossip.on_connected(context, link)
+            pings.on_connected(context, link)
         case LinkClosed():
             discovery.on_closed(context, event)
             if (peer := links.on_closed(context, event)) is not None:
@@ -452,7 +462,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
         case SaveHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
             handoffs.handle(context, event)
         case PublishToCluster():
-            _publish(context, event)
+            publishing.forward(context, event)
         case SettingsChanged():
             _on_settings_changed(context)
         case LayoutSet(layout):
@@ -462,80 +472,11 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
         case ExportEnded():
             executor.on_export_ended(context, event)
         case MarkerCopied(marker):
-            terms.record_copied(context, marker)
+            term_fencing.on_marker_replicated(context, marker)
         case _:
             assert isinstance(event, AdminRequest), event
             return admin.handle(context, event)
     return None
-
-
-def _record_progress(context: MachineContext, event: ReplicationProgress) -> None:
-    """Record the replication offset and the state of the primary link.
-
-    How it arises: a node that has just joined a shard still has the data and the offset of its old shard.
-    Why it matters: that offset may exceed those of the shard's other replicas. If the primary fails, this
-    node ranks first and wins, and the others discard their copies of the data.
-    The rule: until it has synced with its new primary, a replica reports offset 0 and starts no election.
-    """
-    terms.record_marker(context, event.marker, event.persistence, event.noted_marker)
-    primary = context.myself.primary
-    if primary is not None and event.primary not in (None, primary.id):
-        return
-    context.has_shard_data = (
-        context.has_shard_data or primary is None or event.primary_last_seen_ms is not None
-    )
-    if context.has_shard_data and context.view.awaits_copy:
-        context.view.awaits_copy = False
-        context.persist(fsync=True)
-    had_copy = context.primary_link_up and context.offset > 0
-    has_advanced = context.primary_link_up and event.offset > context.offset
-    context.offset = event.offset if context.has_shard_data else 0
-    # The link may have come up and broken again since the last report.
-    has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
-    if (context.primary_link_up or has_input) and not event.primary_link_up:
-        context.primary_link_lost_ms = context.now_ms
-        context.primary_link_lost_offset = context.offset
-    if has_input:
-        data_age.record_sync(context)
-    if event.primary_link_up and not context.primary_link_up:
-        context.announced_offset = 0  # a new history may have begun
-    if event.primary_link_up and context.offset and not had_copy:
-        # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
-        context.announcement.is_pending = True
-    context.primary_link_up = event.primary_link_up
-    context.may_take_over_early = event.may_take_over_early
-    context.primary_last_seen_ms = event.primary_last_seen_ms
-    context.myself.replication_offset = context.offset
-    if has_input or has_advanced:
-        data_age.check_caught_up(context)
-    data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
-    election.update_rank(context)
-    manual_failover.on_progress(context)
-
-
-def _publish(context: Context, event: PublishToCluster) -> None:
-    """Forward Pub/Sub messages to all nodes, or to our shard.
-
-    Nodes that support it get the light header: 16 bytes instead of 2,256. That header has no sender id.
-    Valkey drops the message and closes the link, unless it got a full header on that link while it already
-    knew the sender. Our first PING may have arrived before that. So each link carries one more batch with a
-    full header after the node has shown that it knows us. In a new cluster, that takes a node timeout.
-    Shoal remembers any full header.
-    """
-    full: Publish | None = None
-    light = Publish(None, event.messages, event.sharded)
-    primary = context.myself.shard_primary
-    members = (primary, *primary.replicas) if event.sharded else context.view.nodes.values()
-    for node in members:
-        link = node.link
-        if link is not None and link.connected and not node.handshake:
-            link.is_identified |= node.runs_shoal and link.pongs > 0
-            if node.light_header_publish and link.is_identified:
-                context.send(link, light)
-            else:
-                full = full or Publish(context.header(), event.messages, event.sharded)
-                context.send(link, full)
-            link.is_identified = node.knows_us or node.runs_shoal
 
 
 def _on_settings_changed(context: Context) -> None:

@@ -27,14 +27,14 @@ from shoal.cluster.failover import election, manual_failover, voting
 from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, gossip, links, probes
+from shoal.cluster.membership import failure_detection, gossip, links, pings, probes
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, old_files, ownership
+from shoal.cluster.slot_owners import epochs, old_files, own_role, ownership
 from shoal.cluster.state import desired_state, fencing_table, health, layout_status, term_state, voter_list
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.health import MessageKind
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.voters import compaction, fencing, reconfiguration
 
 MAX_HANDSHAKES = 256
@@ -173,7 +173,7 @@ def _on_ping(
     if sender is None:
         return
     if not link.is_outbound:
-        gossip.record_inbound(context, sender, message.kind)
+        pings.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
     # A slot owner that has restarted from an old nodes.conf reports a wrong role or wrong slots.
@@ -187,7 +187,8 @@ def _on_ping(
     epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
-    ownership.recognize_successor(context, sender, message.extensions.shard_id)
+    pings.send_first_extensions(context, sender)
+    own_role.recognize_successor(context, sender, message.extensions.shard_id)
     ownership.inherit_slots(context, sender)
     data_age.learn_catch_up_offset(context, sender, header)
     election.update_rank(context)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from shoal.cluster.layout import controller, join
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 ANSWER_MS = 100
 """A ping that has waited longer ends quiescence."""
@@ -63,5 +63,5 @@ def max_tick_interval_ms(context: Context) -> int:
 
     A *sweep* runs the periodic rules that examine every node.
     """
-    timeout_ms = min(context.settings.node_timeout_ms, 2 * gossip.ping_interval_ms(context))
-    return min(timeout_ms // TICKS_PER_TIMEOUT, gossip.RANDOM_PING_EVERY_MS)
+    timeout_ms = min(context.settings.node_timeout_ms, 2 * pings.ping_interval_ms(context))
+    return min(timeout_ms // TICKS_PER_TIMEOUT, pings.RANDOM_PING_EVERY_MS)

@@ -17,8 +17,9 @@ from typing import TypeAlias, Union
 from shoal.cluster.addressing import PEER_ADDRESSING, Addressing
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.nodes_conf.config_file import flag_names, format_open_slots, format_slots
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.saved import saved_config
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
 Value: TypeAlias = Union[bytes, int, "list[Value]", "dict[bytes, Value]", None]

@@ -20,7 +20,8 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import ClusterView, Node
+    from shoal.cluster.state.node import Node
+    from shoal.cluster.state.view import ClusterView
 
 
 class RoutingSettings(Protocol):

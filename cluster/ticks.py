@@ -11,7 +11,7 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster import quiescence
-from shoal.cluster.durable import terms
+from shoal.cluster.durable import shard_nodes, term_fencing
 from shoal.cluster.events import (
     Tick,
 )
@@ -19,7 +19,7 @@ from shoal.cluster.failover import election, manual_failover, replica_migration,
 from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, gossip, links, pong_times
+from shoal.cluster.membership import failure_detection, links, pings, pong_times
 from shoal.cluster.replacement import newcomer, vacancies
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.voters import compaction, fencing, reconfiguration
@@ -57,7 +57,7 @@ class Ticker:
         context = self._context
         due = min(election.deadline_ms(context), context.manual.until_ms or inf)
         if context.announcement.is_pending:
-            due = min(due, gossip.announcement_due_ms(context))
+            due = min(due, pings.announcement_due_ms(context))
         if quiescence.has_own_work(context):
             due = min(due, self.last_cron_ms + CRON_MS)
         return due
@@ -66,7 +66,7 @@ class Ticker:
         if pong_times.are_used(self._context.view):
             # The times must spread within half of even a short node timeout.
             return self._last_random_ping_ms + quiescence.max_tick_interval_ms(self._context)
-        return self._last_random_ping_ms + gossip.RANDOM_PING_EVERY_MS
+        return self._last_random_ping_ms + pings.RANDOM_PING_EVERY_MS
 
     def _sweep_interval_ms(self, is_quiescent: bool) -> int:
         longest_ms = quiescence.max_tick_interval_ms(self._context)
@@ -84,7 +84,7 @@ class Ticker:
         self.last_cron_ms = context.now_ms
         if context.now_ms >= self._random_ping_due_ms():
             self._last_random_ping_ms = context.now_ms
-            gossip.ping_random_node(context)
+            pings.ping_random_node(context)
         interval_ms = self._sweep_interval_ms(tick.is_quiescent)
         if tick.is_quiescent or context.now_ms - self._last_sweep_ms >= interval_ms:
             self._sweep(interval_ms)
@@ -101,8 +101,8 @@ class Ticker:
         self._last_sweep_ms = context.now_ms
         context.record_changes()
         if context.durable_state is not None:
-            terms.update_nodes(context, context.durable_state)
-        terms.drop_stale_members(context)
+            shard_nodes.update(context, context.durable_state)
+        term_fencing.drop_stale_members(context)
         reconfiguration.advance(context)
         if context.settings.replaces_lost_nodes:
             vacancies.advance(context)
@@ -118,7 +118,7 @@ class Ticker:
         failure_detection.expire_reports(context)
         links.expire_handshakes(context)
         links.recycle_stalled(context)
-        gossip.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))
-        gossip.repeat_meet(context)
+        pings.ping_quiet_nodes(context, lookahead_ms=max(interval_ms - CRON_MS, 0))
+        pings.repeat_meet(context)
         replica_migration.watch_orphans(context)
         replica_migration.migrate(context)

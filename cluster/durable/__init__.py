@@ -1,1 +1,5 @@
-"""Durable mode: which node may lead a shard. Start with terms.py."""
+"""Durable mode: which node may lead a shard. Start with terms.py, then takeover_quorum.py.
+
+- Which nodes count: shard_nodes, completeness, missing_directive.
+- In a self-managing cluster: term_fencing.
+"""

@@ -16,9 +16,9 @@ from shoal.cluster import exchange
 from shoal.cluster.effects import Level
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import Shard
 from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, TermState, TermStatus
-from shoal.cluster.state.view import Node
 
 QUIET_TIMEOUTS = 3
 """A node in durable mode sends its status once per node timeout."""

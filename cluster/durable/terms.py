@@ -17,23 +17,18 @@ docs/internals/durable-mode.md has the whole argument. `node/server/durable/` co
 
 from __future__ import annotations
 
-from collections.abc import Set as AbstractSet
-
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.durable import completeness, missing_directive
+from shoal.cluster.durable import completeness, missing_directive, shard_nodes, takeover_quorum, term_fencing
 from shoal.cluster.effects import Level
 from shoal.cluster.exchange import QUESTION, REPORT
-from shoal.cluster.health import cluster_state
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners import own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.fencing_table import FencingTable, ShardEntry
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Marker, Persistence, Term
-from shoal.cluster.state.shards import Shard
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, TermState, TermStatus
-from shoal.cluster.state.view import ClusterView, Node
 from shoal.cluster.voters import fencing
 
 QUESTIONS_PER_RETRY = 5
@@ -121,7 +116,7 @@ def _record_status(context: SlotContext, state: TermState, sender: Node, status:
         me = context.myself
         state.awaits_leader &= me.is_primary
         if me.is_primary and not me.slot_count and sender.is_primary:
-            ownership.become_replica(context, sender)  # no loss of slots shows that we were replaced
+            own_role.become_replica(context, sender)  # no loss of slots shows that we were replaced
 
 
 def advance(context: SlotContext, state: TermState) -> None:
@@ -143,7 +138,7 @@ def advance(context: SlotContext, state: TermState) -> None:
         context.view.promised_term = NO_TERM
         state.persistence = persistence
     if context.topology_changed or not state.nodes:
-        update_nodes(context, state)
+        shard_nodes.update(context, state)
     if state.marker is None:
         has_synced = context.has_shard_data and context.primary_last_seen_ms is not None
         state.has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
@@ -159,118 +154,12 @@ def advance(context: SlotContext, state: TermState) -> None:
         state.force_at_ms = 0
         state.obstacle = ""
     assert state.won in (None, context.view.promised_term), "a later promise ends the term that we hold"
-    state.leading = state.won if me.is_primary and not _doubts_files(context, state) else None
+    state.leading = state.won if me.is_primary and not takeover_quorum.doubts_files(context, state) else None
     state.awaits_leader &= state.leading is None
-    if context.view.is_self_managing and _needs_record(context, state):
-        _update_record(context, state)
+    if context.view.is_self_managing and term_fencing.needs_entry(context, state):
+        term_fencing.update_entry(context, state)
     completeness.save(context, state)
     _announce(context, state)
-
-
-def update_nodes(context: Context, state: TermState) -> None:
-    """Recompute which nodes belong to the shard, and which are retired.
-
-    The save is durable, because a node that restarts without data must know whom to ask.
-    """
-    view = context.view
-    shard = Shard.of(context.view, context.myself).nodes
-    retired = frozenset(node.id for node in shard if _is_retired(view, state, node))
-    nodes = frozenset(node.id for node in shard) - retired
-    if (nodes, retired) != (state.nodes, view.retired):
-        state.nodes = nodes
-        view.retired = retired
-        context.persist(fsync=True)
-    for node in state.statuses.keys() - nodes:
-        del state.statuses[node]
-
-
-def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
-    """Whether a failed node no longer counts as a node of the shard.
-
-    How it arises: a node is lost for good and replaced, but nobody forgets it. Later all nodes lose power.
-    Why it matters: no node is complete then, so the shard waits for all its nodes. The members in our files
-    are not enough for that, because the files may have lost the marker that added another.
-    The rule: a node that knows the current members retires the failed nodes that are not among them, and
-    saves that. It takes one back, and saves that too, before the node can become a member again.
-    """
-    marker = state.marker
-    if not node.fail or marker is None or node.id in marker.ids:
-        return False
-    return node.id in view.retired or not (state.is_recovering or node.is_in_restart_grace)
-
-
-def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
-    """Return the IDs of the shard's nodes.
-
-    A node is in the shard if we or a reachable node think so. We may not have heard of a new one yet.
-    """
-    return state.nodes.union(
-        *(status.nodes for node, status in state.statuses.items() if _is_reachable(view, node))
-    )
-
-
-def _is_reachable(view: ClusterView, node_id: str) -> bool:
-    return node_id in view.nodes and not view.nodes[node_id].is_failing
-
-
-# The fencing table
-
-
-def record_copied(context: Context, marker: Marker) -> None:
-    """Remember a marker that has enough copies to go into the fencing table."""
-    if context.durable_state is not None:
-        context.durable_state.replicated_marker = marker
-
-
-def _needs_record(context: Context, state: TermState) -> bool:
-    """Whether this shard's terms belong in the fencing table. Those of a spare do not.
-
-    Each spare is a shard of its own, which nobody else could lead.
-    """
-    has_members = state.marker is not None and state.marker.ids != {context.myself.id}
-    return state.shard in context.view.fencing_table.shards or len(state.nodes) > 1 or has_members
-
-
-def _update_record(context: SlotContext, state: TermState) -> None:
-    """Put our promised term, and the leader's latest members, into the fencing table.
-
-    Promises are added even without acceptors, because the first ones must learn of all terms.
-    """
-    view = context.view
-    marker = state.replicated_marker
-    if view.promised_term > view.fencing_table.entry(state.shard).term:
-        fencing.add(context, FencingTable({state.shard: ShardEntry(view.promised_term)}))
-    if marker is not None and marker != state.agreed_marker and marker.term == state.leading:
-        members = marker.ids & nodes_in_shard(view, state)
-        update = FencingTable({state.shard: ShardEntry(marker.term, marker.position, members)})
-        if fencing.agree(context, update) and view.fencing_table.entry(state.shard).term == marker.term:
-            state.agreed_marker = marker if fencing.is_in_force(view) else None
-
-
-def _is_term_agreed(context: SlotContext, state: TermState) -> bool:
-    """Propose our term for the fencing table, and return whether a quorum has saved it.
-
-    TAKEOVER needs no quorum. A spare reads the fencing table, because its files may be old.
-    """
-    if state.force_at_ms:
-        return True
-    if not _needs_record(context, state):
-        return fencing.is_majority_where(context.view, lambda node: node.is_myself or node.fencing_table)
-    return fencing.agree(context, FencingTable({state.shard: ShardEntry(context.view.promised_term)}))
-
-
-def drop_stale_members(context: SlotContext) -> None:
-    """Remove obsolete members from the fencing table.
-
-    No shard must wait for us once we have left it, nor for the members from before the mode was off.
-    """
-    me = context.myself
-    view = context.view
-    for shard, entry in view.fencing_table.shards.items():
-        if shard != me.shard_id and me.id in entry.members:
-            fencing.add(context, FencingTable({shard: entry._replace(members=entry.members - {me.id})}))
-        elif shard == me.shard_id and not context.is_durable and me.owns_slots and view.state_ok:
-            fencing.add(context, FencingTable({shard: entry._replace(members=frozenset())}))
 
 
 # Elections
@@ -322,11 +211,15 @@ def _continue_takeover(context: Context, state: TermState, has_won: bool) -> Non
     that was won with too few members to confirm a write.
     """
     me = context.myself.id
-    reachable = {node for node in state.nodes - {me} if _is_reachable(context.view, node)}
+    reachable = {node for node in state.nodes - {me} if shard_nodes.is_reachable(context.view, node)}
     heard = reachable & state.answered
     if not has_won:
         is_early = heard != reachable and context.now_ms < state.force_at_ms
-        if is_early or heard.intersection(state.nodes_ahead) or _is_quorum(context, state, heard):
+        if (
+            is_early
+            or heard.intersection(state.nodes_ahead)
+            or takeover_quorum.is_reached(context, state, heard)
+        ):
             return
         _propose(context, state)
         state.won = state.proposed
@@ -354,11 +247,16 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
             state.waiting_since_ms = context.now_ms
             state.answered.clear()
         if state.proposed != greatest:
-            if _must_wait(context, state, greatest) or not _is_quorum(context, state, state.answered):
+            if _must_wait(context, state, greatest) or not takeover_quorum.is_reached(
+                context, state, state.answered
+            ):
                 return False
             _propose(context, state)
         promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
-        if not (_is_term_agreed(context, state) and _is_quorum(context, state, promised)):
+        if not (
+            term_fencing.is_term_agreed(context, state)
+            and takeover_quorum.is_reached(context, state, promised)
+        ):
             return False
         state.won = state.proposed
         state.complete_at = state.position
@@ -395,107 +293,12 @@ def _must_wait(context: Context, state: TermState, term: Term) -> bool:
         timeout_ms = _proposal_timeout_ms(context)
         state.rival = term
         state.rival_until_ms = context.now_ms + timeout_ms + context.rng.randrange(timeout_ms)
-    return context.now_ms < state.rival_until_ms and _is_active(context, term.node)
+    return context.now_ms < state.rival_until_ms and shard_nodes.is_active(context, term.node)
 
 
 def _proposal_timeout_ms(context: Context) -> int:
     """Return how long a proposal may take to collect its promises."""
     return max(context.settings.node_timeout_ms // 4, MIN_PROPOSAL_TIMEOUT_MS)
-
-
-def _is_active(context: Context, node_id: str) -> bool:
-    """Whether a node is not failing, or has answered one of our last few polls.
-
-    A primary that is back stays marked FAIL for a while, and competes all the same.
-    """
-    node = context.view.nodes.get(node_id)
-    if node is None or not node.is_failing:
-        return node is not None
-    return not node.refused_ms and context.now_ms < node.data_received_ms + exchange.retry_ms(context)
-
-
-def _is_quorum(context: Context, state: TermState, others: AbstractSet[str]) -> bool:
-    """Whether these nodes show that we have every confirmed write that still exists.
-
-    A node that may have lost writes which it confirmed is no part of a takeover quorum until it has caught
-    up. If there are too many such nodes, we need all nodes instead: any write that has survived
-    is on one of them. That includes the nodes known only to a primary that is back but still marked FAIL.
-    """
-    me = context.myself.id
-    marker = state.marker
-    position = state.position
-    behind = [
-        node for node, status in state.statuses.items() if node in others and status.position <= position
-    ]
-    complete = {node for node in behind if state.statuses[node].is_complete}
-    if state.is_complete:
-        complete.add(me)
-    is_enough = marker is not None and all(members.is_takeover_quorum(complete) for members in marker.members)
-    is_doubtful = (
-        _is_fenced(context, state) or _may_be_replaced(context, state) or _must_yield(context, state)
-    )
-    if is_enough and not is_doubtful:
-        return True
-    required = _possible_holders(context, state).union(*(state.statuses[node].nodes for node in behind))
-    return required <= {me, *behind}
-
-
-def _doubts_files(context: Context, state: TermState) -> bool:
-    """Whether a restarted primary must hear from more peers before it begins the term that it has won.
-
-    How it arises: a whole volume is restored. Its nodes.conf is as old as its data, and vouches for them.
-    Why it matters: with its first marker, the node would be ahead of a peer that has the later writes.
-    The rule: the node first hears from all connected nodes of the shard, and from enough for a write quorum.
-    Before that, it could confirm nothing anyway. If one is ahead, that one takes over.
-    """
-    if not state.awaits_leader:
-        return False
-    view = context.view
-    others = state.nodes - {context.myself.id}
-    connected = {node for node in others if _is_reachable(view, node) and view.nodes[node].connected}
-    members = state.marker.ids if state.marker is not None else others
-    heard = others & state.statuses.keys()
-    is_enough = len(heard) >= min(context.settings.durable_replicas, len(others & members))
-    return not (is_enough and connected & members <= heard) or _must_yield(context, state)
-
-
-def _must_yield(context: Context, state: TermState) -> bool:
-    """Whether this node has just restarted, and a node with a greater position could lead instead."""
-    nodes = context.view.nodes
-    return state.awaits_leader and any(
-        _is_active(context, node) and state.statuses[node].has_directive and not nodes[node].nofailover
-        for node in state.nodes_ahead
-    )
-
-
-def _is_fenced(context: Context, state: TermState) -> bool:
-    """Whether the members in our marker may be outdated, so that their quorum proves nothing.
-
-    That is so if the fencing table has a new term or a change of members after our position.
-    """
-    return state.position < context.view.fencing_table.entry(state.shard).position
-
-
-def _possible_holders(context: Context, state: TermState) -> frozenset[str]:
-    """Return the IDs of all nodes that may hold a confirmed write.
-
-    The fencing table may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
-    """
-    view = context.view
-    nodes = nodes_in_shard(context.view, state)
-    is_current = fencing.is_in_force(view) or _is_fenced(context, state)
-    return nodes | view.fencing_table.entry(state.shard).members if is_current else nodes
-
-
-def _may_be_replaced(context: Context, state: TermState) -> bool:
-    """Whether this primary has restarted, and cannot yet rule out a successor.
-
-    A restarted primary first hears from the cluster. No quorum would tell it of a TAKEOVER.
-    """
-    if not (state.awaits_leader and context.myself.is_primary):
-        return False
-    has_heard = context.view.has_heard_from_majority()
-    return not has_heard or cluster_state.may_be_replaced(context, context.now_ms)
 
 
 def _propose(context: Context, state: TermState) -> None:
@@ -531,7 +334,7 @@ def _announce(context: Context, state: TermState) -> None:
     change_key = status._replace(position=NO_POSITION), state.waiting_since_ms
     poll_ms = exchange.retry_ms(context) // QUESTIONS_PER_RETRY
     every_ms = poll_ms if is_asking else max(context.settings.node_timeout_ms, poll_ms)
-    for node_id in sorted(nodes_in_shard(context.view, state) & context.view.nodes.keys()):
+    for node_id in sorted(shard_nodes.nodes_in_shard(context.view, state) & context.view.nodes.keys()):
         exchange.send_status(
             context,
             context.view.nodes[node_id],
@@ -561,8 +364,8 @@ def _status(context: Context, state: TermState) -> TermStatus:
 
 def _log_obstacle(context: Context, state: TermState) -> None:
     """Record why this node cannot win a term, and log the reason if it is new."""
-    heard = {node for node in state.answered if _is_reachable(context.view, node)}
-    silent = _possible_holders(context, state) - heard - {context.myself.id}
+    heard = {node for node in state.answered if shard_nodes.is_reachable(context.view, node)}
+    silent = takeover_quorum.possible_holders(context, state) - heard - {context.myself.id}
     state.awaited = silent.union(state.nodes_ahead)
     if ahead := state.nodes_ahead:
         obstacle = f"there are newer writes on {', '.join(sorted(ahead))}"

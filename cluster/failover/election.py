@@ -19,12 +19,12 @@ from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import data_age
-from shoal.cluster.membership import gossip
-from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
+from shoal.cluster.membership import pings
+from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
 from shoal.cluster.slot_owners.context import Promotion
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.voters import reconfiguration
 
 MAXIMUM_BASE_DELAY_MS = 500
@@ -242,7 +242,7 @@ def _schedule(context: Context, is_manual: bool) -> None:
         f"(rank #{context.election.rank}, offset {context.offset}).",
     )
     for sibling in siblings:
-        gossip.send_ping(context, sibling, MessageType.PONG)
+        pings.send_ping(context, sibling, MessageType.PONG)
 
 
 def update_rank(context: Context) -> None:
@@ -395,7 +395,7 @@ def replace_primary(context: FailoverContext, primary: Node) -> None:
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
-    ownership.become_primary(context)
+    own_role.become_primary(context)
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
-    gossip.broadcast_pong(context)
+    pings.broadcast_pong(context)

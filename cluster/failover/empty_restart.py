@@ -38,7 +38,7 @@ from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.history import SERVES_EMPTY, Kind, Tag
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 GRACE_TIMEOUTS = 3
 QUIET_TIMEOUTS = 2

@@ -30,10 +30,10 @@ from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import election
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.membership import failure_detection, gossip
+from shoal.cluster.membership import failure_detection, pings
 from shoal.cluster.membership.links import MIN_STABLE_UPTIME_MS
 from shoal.cluster.state.context import Context, name_of
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 SIBLING_WAIT_MS = 200
 """How long a replica waits for the final offsets of its siblings. One may be paused, or be a Redis node."""
@@ -57,7 +57,7 @@ def suspect_if_exited(context: Context, node: Node) -> None:
     shard = _shard_of(node)
     if context.view.votes(context.myself) or context.myself in shard:
         for member in shard:
-            gossip.send_ping(context, member, MessageType.PONG)
+            pings.send_ping(context, member, MessageType.PONG)
 
 
 def advance(context: FailoverContext) -> None:

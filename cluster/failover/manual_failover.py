@@ -12,11 +12,11 @@ from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.effects import Level, PauseWrites
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import data_age, reports
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
 from shoal.cluster.state.health import Health, MessageKind
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 PAUSE_FACTOR = 2
 _FAULTS = {Health.STUCK: "is stuck in a script", Health.CUT_OFF: "is cut off on the client ports"}
@@ -132,7 +132,7 @@ def on_progress(context: Context) -> None:
 def announce(context: Context) -> None:
     """On the paused primary: send the final offset to the replica. Repeated in every tick."""
     if context.manual.offset_is_final and context.manual.replica is not None:
-        gossip.send_ping(context, context.manual.replica)
+        pings.send_ping(context, context.manual.replica)
 
 
 def receive_offset(context: FailoverContext, sender: Node, header: Header) -> None:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners import own_role
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 ORPHAN_WAIT_MS = 5000
 
@@ -68,7 +68,7 @@ def migrate(context: FailoverContext) -> None:
     _, _, replica_id, orphan_id = min(moves)
     if replica_id == me.id:
         context.log(Level.NOTICE, f"Migrating to orphaned master {orphan_id}")
-        ownership.become_replica(context, view.nodes[orphan_id])
+        own_role.become_replica(context, view.nodes[orphan_id])
 
 
 def _zone_cost(replica: Node, replicas: list[Node], orphan: Node) -> tuple[bool, bool]:

@@ -32,7 +32,7 @@ from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health, HealthReport
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, nodes.conf.reserve may last for only one."""

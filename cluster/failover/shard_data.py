@@ -21,7 +21,7 @@ from __future__ import annotations
 from shoal.cluster.events import DatasetCopied
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 
 def is_loaded(context: Context, primary: Node) -> bool:

@@ -10,7 +10,7 @@ from shoal.cluster.health import reports
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import HealthReport
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 NO_MAJORITY = "Not enough available Sentinels to reach the majority and authorize a failover"
 NO_TAKEOVER_QUORUM = "Not enough nodes with data to reach the takeover quorum of durable mode"

@@ -16,7 +16,7 @@ from shoal.cluster.health import data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.voters import reconfiguration
 
 REVOTE_FACTOR = 2

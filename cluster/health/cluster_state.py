@@ -7,7 +7,8 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 START_DELAY_MS = 2000
 MINIMUM_REJOIN_MS = 500

@@ -28,7 +28,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import OUTDATED
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 MAXIMUM_STEP_MS = 1000
 """A longer gap between two ticks means that this process was suspended, and has seen nothing."""

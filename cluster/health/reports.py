@@ -16,7 +16,7 @@ from shoal.cluster.exchange import REPEAT_MS
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MODULE_ID, Health, HealthReport, MessageKind
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 
 
 def of(context: Context, node: Node) -> HealthReport | None:

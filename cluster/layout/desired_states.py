@@ -23,7 +23,8 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.desired_state import MODULE_ID, DesiredState, parse_desired_state
 from shoal.cluster.state.markers import Term, parse_id
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.view import ClusterView
 
 UNKNOWN_NODE = 2
 """A kind of notice besides REPORT and QUESTION: the sender does not know the receiver (see rejoin.py)."""

@@ -15,8 +15,8 @@ from __future__ import annotations
 from shoal.cluster.layout import health, statuses
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.statuses import Statuses
-from shoal.cluster.membership import gossip
-from shoal.cluster.state.view import Node
+from shoal.cluster.membership import pings
+from shoal.cluster.state.node import Node
 
 
 def advance(context: LayoutContext, node_id: str) -> None:
@@ -27,7 +27,7 @@ def advance(context: LayoutContext, node_id: str) -> None:
     lagging = _lagging_replicas(context, besides=node_id) if node_id else []
     for node in lagging:
         if not node.ping_sent_ms:
-            gossip.send_ping(context, node)  # the reply has its offset
+            pings.send_ping(context, node)  # the reply has its offset
     can_detach = not lagging and node_id != context.myself.id
     context.controller.detached = node_id if can_detach else ""
     if context.durable_state is not None:

@@ -20,7 +20,8 @@ from shoal.cluster.replacement import newcomer
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import Endpoint
 from shoal.cluster.state.names import bus_address, is_loopback
-from shoal.cluster.state.view import ClusterView, Link
+from shoal.cluster.state.node import Link
+from shoal.cluster.state.view import ClusterView
 
 MODULE_ID = int.from_bytes(b"ShoalSee")
 """Hellos travel as MODULE messages, which other servers ignore."""

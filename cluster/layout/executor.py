@@ -8,8 +8,8 @@ from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.layout import desired_states, recovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.steps import Action, Step
-from shoal.cluster.membership import gossip
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.membership import forgetting
+from shoal.cluster.slot_owners import own_role
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH
 
@@ -42,14 +42,14 @@ def _apply(context: LayoutContext, step: Step) -> None:
     match step.action:
         case Action.REPLICATE:
             assert not context.myself.owns_slots, "the full sync would delete the keys of our slots"
-            ownership.become_replica(context, other)
+            own_role.become_replica(context, other)
         case Action.RELEASE:
             assert not context.myself.owns_slots, "a primary hands over before it is released"
-            ownership.leave_shard(context)
+            own_role.leave_shard(context)
         case Action.HAND_OVER | Action.SPREAD:
             manual_failover.ask_to_take_over(context, other)
         case Action.FORGET:
-            gossip.forget_node(context, other, context.settings.blacklist_ttl_s)
+            forgetting.forget_node(context, other, context.settings.blacklist_ttl_s)
         case Action.MIGRATE:
             desired_states.count_as_new(context, step.new_shard)
             context.controller.is_exporting = True

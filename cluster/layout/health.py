@@ -15,7 +15,8 @@ from shoal.cluster.settings import IF_GONE
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 # Any node
 

@@ -12,14 +12,14 @@ from shoal.cluster.membership import links
 from shoal.cluster.plans import even_ranges
 from shoal.cluster.quorum import MIN_VOTERS
 from shoal.cluster.settings import Layout
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners import own_role
 from shoal.cluster.slot_sets import ranges_to_bits
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, BootstrapPlan, Endpoint
 from shoal.cluster.state.context import Announcement, Context
 from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.fencing_table import FencingTable
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.voter_list import VoterList
 
 
@@ -99,7 +99,7 @@ def _install_shard(
     context.view.assign(slots, primary)
     for replica in replicas:
         if replica is me:
-            ownership.become_replica(context, primary)
+            own_role.become_replica(context, primary)
             me.is_outdated = False  # an empty dataset is a current copy of a new shard
         else:
             context.view.make_replica(replica, primary)

@@ -31,12 +31,13 @@ from shoal.cluster.layout import (
 from shoal.cluster.layout.context import ControllerState, LayoutContext
 from shoal.cluster.layout.desired_states import UNKNOWN_NODE, LayoutNotice
 from shoal.cluster.layout.hello import Hello, Peer, Phase
-from shoal.cluster.membership import gossip, hostnames, links
+from shoal.cluster.membership import forgetting, hostnames, links
 from shoal.cluster.settings import Seed
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Endpoint
 from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.fencing_table import EMPTY_TABLE
-from shoal.cluster.state.view import ClusterView, Link
+from shoal.cluster.state.node import Link
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters.context import Reconfiguration
 
 LOG_AFTER_MS = 1000
@@ -201,7 +202,7 @@ def _admit(context: LayoutContext, endpoint: Endpoint) -> None:
     view = context.view
     working = [node for node in view.others() if node.is_working]
     we_are_forgotten = bool(working) and not any(node.inbound_link in view.links for node in working)
-    if we_are_forgotten or gossip.is_forgotten(context, endpoint.id):
+    if we_are_forgotten or forgetting.is_forgotten(context, endpoint.id):
         return
     node = initial_topology.add_node(context, endpoint)
     data_age.doubt_unknown_node(context, node)

@@ -10,7 +10,8 @@ from shoal.cluster.quorum import MIN_VOTERS
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.desired_state import DesiredState
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import fencing
 
 

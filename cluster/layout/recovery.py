@@ -28,13 +28,13 @@ from shoal.cluster.layout.planning import placement
 from shoal.cluster.layout.planning.inventory import Inventory
 from shoal.cluster.layout.planning.steps import Action, Step
 from shoal.cluster.layout.statuses import Statuses
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import forgetting
 from shoal.cluster.settings import Seed
 from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 from shoal.cluster.state.desired_state import DesiredState
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.voters import fencing
 
 # Observe
@@ -170,7 +170,7 @@ def forget_failed_nodes(context: LayoutContext) -> None:
     view = context.view
     for node in view.others():
         if not node.is_working:
-            gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
+            forgetting.forget_node(context, node, context.settings.blacklist_ttl_s)
     view.forgotten_voters |= view.voters.ids - view.nodes.keys()
     context.acceptor_change.is_forced = True
     context.persist(fsync=True)

@@ -21,12 +21,12 @@ from shoal.cluster.bus.messages import Header
 from shoal.cluster.layout import desired_states
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.desired_states import REJOIN_REQUEST, UNKNOWN_NODE
-from shoal.cluster.membership import gossip
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.membership import forgetting
+from shoal.cluster.slot_owners import own_role, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.health import Health
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import successor_of
-from shoal.cluster.state.view import Link, Node
 from shoal.cluster.voters import fencing
 
 REJECTION_TTL_RETRIES = 3
@@ -38,7 +38,7 @@ REJECTION_TTL_RETRIES = 3
 
 def may_rejoin(context: LayoutContext, header: Header, kind: int) -> bool:
     """Whether the sender of a notice asks to rejoin, and its `cluster-blacklist-ttl` has passed."""
-    return kind == REJOIN_REQUEST and not gossip.is_forgotten(context, header.sender)
+    return kind == REJOIN_REQUEST and not forgetting.is_forgotten(context, header.sender)
 
 
 def reject(context: LayoutContext, header: Header, link: Link) -> None:
@@ -140,4 +140,4 @@ def _close_orphaned_slots(context: LayoutContext) -> None:
         context.view.close_all_slots()
         context.persist()
     if successor is not None:
-        ownership.become_replica(context, successor)
+        own_role.become_replica(context, successor)

@@ -19,7 +19,7 @@ from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.voters import fencing
 
 SIZE_PRECISION_BITS = 6

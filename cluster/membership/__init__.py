@@ -1,5 +1,7 @@
 """How nodes find each other, stay in contact and detect failures.
 
-Start with links.py, then gossip.py and failure_detection.py. hostnames.py and probes.py find nodes whose
-addresses have changed, and pong_times.py saves pings in large clusters.
+Start with links.py, then pings.py, gossip.py and failure_detection.py.
+
+- Finding nodes whose addresses have changed: hostnames, probes.
+- pong_times saves pings in large clusters, forgetting removes a node, and publishing forwards Pub/Sub.
 """

@@ -12,10 +12,10 @@ from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Fail, GossipEntry, NodeFlag
 from shoal.cluster.effects import Level
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context, name_of
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 REPORT_VALIDITY_FACTOR = 2
 UNDO_FACTOR = 2
@@ -97,7 +97,7 @@ def _notify_voters(context: Context) -> None:
     if view.votes(view.myself):
         voters = [node for node in view.others() if view.votes(node) and not node.is_failing]
         for node in sorted(voters, key=lambda node: node.id)[:NOTIFIED_VOTERS]:
-            gossip.send_ping(context, node)
+            pings.send_ping(context, node)
 
 
 def receive_reports(context: Context, sender: Node, entries: Iterable[GossipEntry]) -> None:

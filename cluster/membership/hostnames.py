@@ -15,7 +15,8 @@ from __future__ import annotations
 from shoal.cluster.events import HostnameResolved
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 SILENCE_MS = 1000
 

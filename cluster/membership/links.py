@@ -14,7 +14,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.history import Kind, Note, error_tags
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 
 MINIMUM_HANDSHAKE_MS = 1000
 MIN_STABLE_UPTIME_MS = 3000

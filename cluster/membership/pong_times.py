@@ -17,7 +17,8 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import PongTimes
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 MIN_NODES = 16
 """In a smaller cluster, the gossip entries do nearly as well."""

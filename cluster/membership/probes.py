@@ -17,7 +17,7 @@ from shoal.cluster.effects import Send
 from shoal.cluster.membership import links
 from shoal.cluster.slot_sets import NO_SLOTS
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 _UNREACHABLE = NodeFlag.PFAIL | NodeFlag.FAIL | NodeFlag.NOADDR
 

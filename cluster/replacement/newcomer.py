@@ -20,13 +20,13 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.effects import Level, TryLogin
 from shoal.cluster.events import LoginTried
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership import forgetting, links, pings
 from shoal.cluster.replacement.context import Newcomer, ReplacementContext
 from shoal.cluster.replacement.invitations import ANSWER, MODULE_ID, Invitation, Membership
-from shoal.cluster.slot_owners import ownership
+from shoal.cluster.slot_owners import own_role
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 
 LOGIN_EVERY_MS = 1000
 
@@ -145,14 +145,14 @@ def _join(context: ReplacementContext, invitation: Invitation, primary: Node) ->
         links.connect(context, primary)
         context.changed()
         if invitation.has_data:
-            ownership.become_replica(context, primary)
+            own_role.become_replica(context, primary)
 
 
 def _save_replaced_ids(context: ReplacementContext, invitation: Invitation) -> None:
     """Save the IDs of the lost nodes that we replace."""
     view = context.view
     unrecorded = invitation.lost - view.replaces
-    new = {node_id for node_id in unrecorded if not gossip.is_forgotten(context, node_id)}
+    new = {node_id for node_id in unrecorded if not forgetting.is_forgotten(context, node_id)}
     if new:
         view.replaces |= new
         context.newcomer.told.clear()
@@ -192,7 +192,7 @@ def advance(context: ReplacementContext) -> None:
         context.persist()
     elif _is_ready(context) and all(_may_forget(context, node) for node in known):
         for node in known:
-            gossip.forget_node(context, node, context.settings.blacklist_ttl_s)
+            forgetting.forget_node(context, node, context.settings.blacklist_ttl_s)
         _spread_forget(context)
 
 
@@ -223,7 +223,7 @@ def _spread_forget(context: ReplacementContext) -> None:
     view = context.view
     told = context.newcomer.told
     for node_id in sorted(view.replaces):
-        if not gossip.is_forgotten(context, node_id):
+        if not forgetting.is_forgotten(context, node_id):
             context.changed(announce=True)
         # Gossip carries whole seconds, and none of an entry that is about to expire.
         view.forgotten_until_ms[node_id] = context.now_ms + max(context.settings.blacklist_ttl_s, 2) * 1000
@@ -232,7 +232,7 @@ def _spread_forget(context: ReplacementContext) -> None:
         if node.knows_us and node.inbound_link in view.links and not _is_unresponsive(node):
             for node_id in view.replaces:
                 context.forgotten_sent_to.get(node_id, set()).discard(node.id)
-            gossip.send_ping(context, node)
+            pings.send_ping(context, node)
             told.add(node.id)
     if not untold:
         context.log(Level.NOTICE, f"All nodes were told to forget {_names(view.replaces)}.")

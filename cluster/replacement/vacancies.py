@@ -16,14 +16,14 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership import forgetting, links
 from shoal.cluster.replacement.context import ReplacementContext, Vacancy
 from shoal.cluster.replacement.invitations import INVITATION, MODULE_ID, Invitation, Membership
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.history import Kind
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.view import Link, Node
 
 REPEAT_MS = 200
 MAX_REASON_BYTES = 400
@@ -89,7 +89,7 @@ def _invitation(context: Context, lost: Node, vacancy: Vacancy) -> Invitation:
     occupant = vacancy.occupant or lost.taken_by
     if occupant in view.nodes:
         membership = Membership.JOINED if occupant == lost.taken_by else Membership.MOVED
-    elif occupant == vacancy.removed or gossip.is_forgotten(context, occupant):
+    elif occupant == vacancy.removed or forgetting.is_forgotten(context, occupant):
         membership = Membership.REMOVED
         vacancy.removed = occupant
     else:

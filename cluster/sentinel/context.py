@@ -7,7 +7,8 @@ from random import Random
 
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.settings import ClusterSettings, Dataset
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
 

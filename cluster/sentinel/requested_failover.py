@@ -23,7 +23,7 @@ from shoal.cluster.health import reports
 from shoal.cluster.sentinel.context import FailoverIntent, FailoverRequest, SentinelContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MessageKind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 ANSWER_MS = 1000
 """How long a node may take to send its report, or to act on a choice."""

@@ -1,4 +1,4 @@
-"""Which node owns a slot. Start with ownership.py, then epochs.py.
+"""Which node owns a slot. Start with ownership.py, then epochs.py and own_role.py.
 
 - Moving a slot key by key: setslot, releases, open_slots.
 - Atomic slot migration: handoffs, outdated_handoffs.

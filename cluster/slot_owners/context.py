@@ -6,7 +6,8 @@ from random import Random
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.settings import ClusterSettings, Dataset
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters.context import VotersContext
 from shoal.support.lazy_dataclasses import dataclass
 

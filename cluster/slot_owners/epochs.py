@@ -13,7 +13,7 @@ from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 
 def observe(context: Context, epoch: int) -> None:

@@ -21,14 +21,15 @@ from dataclasses import replace
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import Shard, own_shard, peer_shard
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import fencing
 
 
@@ -177,7 +178,7 @@ def advance(context: SlotContext) -> None:
     me = context.myself
     if context.announced_slots != me.shard_primary.slot_bits:
         context.announced_slots = me.shard_primary.slot_bits
-        gossip.broadcast_pong(context)
+        pings.broadcast_pong(context)
     if me.is_primary and not context.view.feigns_failure:
         for handoff in list(context.view.handoffs.values()):
             if handoff.stage in PAUSED_ON_SOURCE:
@@ -187,7 +188,7 @@ def advance(context: SlotContext) -> None:
         if context.asked_epoch != context.view.current_epoch:  # replies to earlier pings may not count
             context.asked_epoch = context.view.current_epoch
             for node in _awaited_nodes(context):
-                gossip.send_ping(context, node)
+                pings.send_ping(context, node)
 
 
 def _advance_source(context: SlotContext, handoff: Handoff) -> None:
@@ -269,7 +270,7 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
         _save(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)
-        gossip.send_ping(context, source)  # its next claim counts
+        pings.send_ping(context, source)  # its next claim counts
     return True
 
 
@@ -337,7 +338,7 @@ def ping_uninformed(context: SlotContext) -> None:
     """Ask for the headers that a handoff waits for. The next routine ping may be seconds away."""
     for node in _awaited_nodes(context):
         if not node.ping_sent_ms:
-            gossip.send_ping(context, node)
+            pings.send_ping(context, node)
 
 
 def _awaited_nodes(context: SlotContext) -> list[Node]:

@@ -16,10 +16,11 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Ping, Update
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners import epochs, ownership
+from shoal.cluster.slot_owners import epochs, own_role, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, name_of
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.view import ClusterView
 
 
 def contradicts_ownership(context: Context, sender: Node, message: Ping, link: Link) -> bool:
@@ -97,6 +98,6 @@ def receive_own_update(context: Context, update: Update) -> None:
         context.log(
             Level.WARNING, "This node's files are old, but no other has its slots. It takes them again."
         )
-        ownership.become_primary(context)
+        own_role.become_primary(context)
         epochs.set_own(context, update.config_epoch)
         context.view.assign(bitmap_to_bits(update.slots), me)

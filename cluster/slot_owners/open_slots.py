@@ -30,7 +30,7 @@ from shoal.cluster.slot_owners import epochs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 
 # Replicating marks within a shard
 

@@ -24,8 +24,9 @@ from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.fencing_table import FencingTable, MigrationEntry
 from shoal.cluster.state.handoff_state import Handoff, Stage
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import own_shard, peer_shard
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import fencing
 
 

@@ -1,4 +1,4 @@
-"""Slot ownership and roles: which claim wins a slot, and what a node does when it loses slots.
+"""Slot ownership: which claim wins a slot, and what a node does when it loses slots.
 
 Every packet carries a claim: the sender's slots and config epoch, or its primary's if it is a replica. In a
 stable cluster the claim matches our view, and handling it costs one comparison of 2,048 bytes.
@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster.bus.messages import Header, Update
-from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
+from shoal.cluster.effects import Level
 from shoal.cluster.health import cluster_state, data_age
-from shoal.cluster.membership import failure_detection, gossip, links
-from shoal.cluster.slot_owners import epochs, handoffs, open_slots
+from shoal.cluster.membership import failure_detection, pings
+from shoal.cluster.slot_owners import epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
-from shoal.cluster.state.context import Context, Election
+from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
-from shoal.cluster.state.shards import own_shard, successor_of
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.shards import own_shard
 
 
 def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link) -> None:
@@ -97,7 +97,7 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
         return False
     # With two pings under way, a new ping for each reply would leave every reply in doubt.
     if not owner.ping_sent_ms and owner.link is not None and owner.link.pongs >= owner.link.pings:
-        gossip.send_ping(context, owner)
+        pings.send_ping(context, owner)
     return True
 
 
@@ -195,7 +195,7 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
         may_change_shard = may_migrate or lost == claimant.slot_bits
         if shard_primary.slot_count or not may_change_shard:
             return
-    _follow_new_owner(context, successor or claimant)
+    own_role.follow_new_owner(context, successor or claimant)
 
 
 def _is_bootstrap_claim(context: Context, won: int) -> bool:
@@ -228,13 +228,6 @@ def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
         view.migrating.get(slot) is claimant and not context.dataset.count_keys_in_slot(slot)
         for slot in slots_of(won)
     )
-
-
-def _follow_new_owner(context: SlotContext, primary: Node) -> None:
-    context.log(
-        Level.NOTICE, f"Configuration change detected. Reconfiguring myself as a replica of {primary.id}"
-    )
-    become_replica(context, primary)
 
 
 def send_update(context: Context, link: Link | None, header: Header, outdated: int) -> None:
@@ -281,7 +274,7 @@ def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, 
     _resolve_claim(context, node, config_epoch, claimed)
 
 
-# Roles
+# The roles of other nodes
 
 
 def predates_promotion(context: Context, sender: Node, header: Header, link: Link) -> bool:
@@ -368,122 +361,6 @@ def _record_promotion(
         if predecessor is context.myself:
             # Take no new epoch while our successor's claim spreads, or we would win the slots back.
             context.yields_until_ms = context.now_ms + context.settings.node_timeout_ms
-
-
-def follow_grandparent(context: SlotContext) -> None:
-    """If our primary became a replica, follow its primary. A cluster has no chained replication."""
-    primary = context.myself.primary
-    if primary is None or not primary.is_replica or primary.primary is None:
-        return
-    if primary.primary.is_primary and not primary.primary.is_myself:
-        become_replica(context, primary.primary)
-
-
-def follow_successor(context: SlotContext) -> None:
-    """Follow the winner of a failover during our shard's first import. No loss of slots shows that one.
-
-    A replica leaves the decision to its primary, unless that has failed. A durable primary goes by the term
-    instead (see terms.py). One node may have the greater epoch and another the greater term, and if both
-    counted, the two would follow each other for ever.
-
-    A drained source may have seen a claim that the winner has missed. It follows too, because it has no copy.
-    """
-    former = context.myself.shard_primary
-    may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and not context.is_durable)
-    has_nothing = not former.slot_count or context.view.awaits_copy
-    if may_be_replaced and has_nothing and not open_slots.holds_keys_of_others(context, 0):
-        successor = successor_of(context.view, context.myself)
-        if successor is not None:
-            become_replica(context, successor)
-
-
-def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None) -> None:
-    """Follow a primary that turns out to be our shard's only after it has taken the slots.
-
-    How it arises: a replica joins our shard and takes over while we are down. Its claim reaches us before its
-    shard id, so the slots seem to have moved to another shard without their keys.
-    Why it matters: we would keep our outdated keys for ever, and a repair would merge them back.
-    The rule: once our primary has no slots, we follow a newer owner that announces our shard id. That holds
-    whatever role we take our primary to have, so no error about it can leave us behind.
-    In a durable shard's first import, a replica follows the elected successor whose term it has promised.
-    That node has no slots yet, and claims none until a replica has confirmed them.
-    """
-    view = context.view
-    former = context.myself.shard_primary
-    is_importing_replica = context.myself.is_replica and handoffs.slots_in_stages(view, Stage.ACCEPTED)
-    has_our_promise = context.is_durable and sender.is_primary and view.promised_term.node == sender.id
-    leads = sender.owns_slots or (is_importing_replica and has_our_promise)
-    is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
-    if is_replaced and leads and shard_id == context.myself.shard_id:
-        _follow_new_owner(context, sender)
-        open_slots.update_marks(context, sender, sender.slot_bits)
-
-
-def become_replica(context: SlotContext, primary: Node) -> None:
-    """Start replicating from `primary`, and end any manual failover.
-
-    Within a shard, the dataset and its open slots stay valid. After a move to another shard, we have no
-    usable data until the first full sync.
-    """
-    me = context.myself
-    view = context.view
-    if me.is_primary:
-        view.unassign(me.slot_bits)
-        me.migrate_to = False
-        me.is_outdated = True
-    if not primary.is_in_shard_of(me):
-        view.close_all_slots()
-        handoffs.drop_all(context)
-        context.has_shard_data = False
-        view.awaits_copy = True
-        view.former_shard_ids = frozenset()
-        context.offset = 0
-        context.persist(fsync=True)  # first, or we could restart as a primary with that shard's keys
-    elif view.refuses_psync:
-        context.has_shard_data = False  # we restarted empty
-        view.awaits_copy = True
-    view.make_replica(me, primary)
-    links.stop_feigning_failure(context)
-    context.election = Election()
-    gossip.adopt_shard_id(context)
-    links.follow(context, primary)
-    context.changed(announce=True)
-    context.persist(fsync=True)
-    context.end_manual_failover()
-
-
-def become_primary(context: Context) -> None:
-    """Stop replicating. The caller assigns the slots and the epoch."""
-    assert context.myself.is_replica, "only a replica is promoted"
-    context.view.make_primary(context.myself)
-    context.view.awaits_copy = False
-    context.yields_until_ms = 0
-    context.primary_link_up = False
-    context.primary_last_seen_ms = None
-    context.may_lack_import = False
-    context.catch_up_offset = None
-    context.emit(BecomePrimary())
-    context.changed(announce=True)
-    context.persist(fsync=True)
-    context.end_manual_failover()
-
-
-def leave_shard(context: SlotContext) -> None:
-    """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
-    me = context.myself
-    view = context.view
-    handoffs.drop_all(context)
-    if any(node.is_in_shard_of(me) for node in view.others()):
-        me.shard_id = context.random_id()  # it lacks its old shard's data
-    context.data_shard = ""
-    view.former_shard_ids = frozenset()
-    if me.is_replica:
-        become_primary(context)
-        context.emit(ResetDataset())
-    context.end_manual_failover()
-    context.election = Election()
-    view.close_all_slots()
-    context.imported_bits.clear()
 
 
 # Startup

@@ -12,12 +12,13 @@ Why it ends: without an answer within the node timeout, the request fails and th
 
 from __future__ import annotations
 
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.cluster.membership.links import handshake_timeout_ms
 from shoal.cluster.slot_owners import ownership
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import Node, Release
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import Release
 
 
 def begin(context: Context, slot: int, target: Node) -> None:
@@ -53,6 +54,6 @@ def _ping_target(context: Context, release: Release) -> None:
     """
     link = release.target.link
     if link is not None and link.connected:
-        gossip.send_ping(context, release.target)
+        pings.send_ping(context, release.target)
         release.link = link
         release.ping = link.pings

@@ -11,7 +11,7 @@ from shoal.cluster.health import cluster_state
 from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.voters import fencing
 
 

@@ -32,8 +32,9 @@ from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, HealthReport, ProgressTracker
 from shoal.cluster.state.history import History, Kind, Note, Tag
 from shoal.cluster.state.markers import Marker
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.term_state import TermState
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
 MAX_INTRODUCED = 10
@@ -113,7 +114,7 @@ class ManualFailover:
 
 @dataclass(slots=True)
 class Announcement:
-    """What this node has to tell all others before their next routine ping (see gossip.py)."""
+    """What this node has to tell all others before their next routine ping (see pings.py)."""
 
     is_pending: bool = False
     has_new_members: bool = False

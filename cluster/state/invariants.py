@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, bits_to_bitmap, ranges_of
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 
 def check(view: ClusterView) -> list[str]:

@@ -12,8 +12,9 @@ from shoal.cluster.state.client_addresses import (
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.variables import Variables, ids, variable
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
 

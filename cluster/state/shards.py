@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from shoal.cluster.state.handoff_state import Handoff
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
 

@@ -84,7 +84,7 @@ class Variables:
     recent_is_snapshot: bool = flag("recentSnapshot")
     """Whether those files are a snapshot, as opposed to an AOF."""
     retired: frozenset[str] = ids("durableRetired")
-    """In durable mode, the failed nodes of the shard that no longer count (see terms.py)."""
+    """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
     forgotten_voters: frozenset[str] = ids("votersForgotten")

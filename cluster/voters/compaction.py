@@ -20,7 +20,8 @@ from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.state.fencing_table import FencingTable, Watermark, floor_at
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import fencing
 from shoal.cluster.voters.context import VotersContext
 

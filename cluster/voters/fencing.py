@@ -30,7 +30,8 @@ from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.fencing_table import MODULE_ID, FencingTable, MigrationEntry, parse_fencing_table
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.state.voter_list import Group, VoterList
 from shoal.cluster.voters import reconfiguration, selection
 from shoal.cluster.voters.context import VotersContext

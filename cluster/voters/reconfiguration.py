@@ -25,7 +25,7 @@ from shoal.cluster.exchange import QUESTION, REPORT, retry_ms
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
-from shoal.cluster.state.view import Link, Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group, VoterList, VoterStatus
 from shoal.cluster.voters import selection
 from shoal.cluster.voters.context import Reconfiguration, VotersContext

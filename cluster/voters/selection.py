@@ -10,7 +10,8 @@ from collections import Counter
 from shoal.cluster.health import reports
 from shoal.cluster.quorum import MIN_VOTERS, majority
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.state.voter_list import PRIMARIES, Group
 from shoal.cluster.voters.context import VotersContext
 

@@ -8,8 +8,8 @@ from shoal.cluster import events as ev
 from shoal.cluster.addressing import Addressing, Network
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.saved import restore_view, saved_config
-from shoal.cluster.state.view import Node
 from tests.cluster.world import ClusterWorld
 
 NODE_ID = "a" * 40

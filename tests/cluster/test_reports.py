@@ -22,8 +22,9 @@ from shoal.cluster.reports import (
     cluster_slots,
 )
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.saved import restore_view
-from shoal.cluster.state.view import ClusterView, Link, Node
+from shoal.cluster.state.view import ClusterView
 from tests.cluster.real_cluster import RealNode, form_cluster, real_nodes, wait_until
 from tests.peers import REDIS7_SERVER, needs
 

@@ -23,7 +23,8 @@ from shoal.cluster.routing import (
 )
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 
 A, A2, B, UNBOUND = b"{a}1", b"{a}2", b"{b}", b"{nobody}"
 SLOT = key_slot(A)

@@ -21,8 +21,9 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.invariants import check
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.saved import SavedConfig
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.view import ClusterView
 
 LATENCY_MS = 1
 START_MS = 1_700_000_000_000

@@ -7,14 +7,14 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from shoal.cluster import admin
-from shoal.cluster.durable import completeness, terms
+from shoal.cluster.durable import completeness, shard_nodes, takeover_quorum
 from shoal.cluster.failover import election, empty_restart, manual_failover, resignation, shard_data, voting
 from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.membership import failure_detection
 from shoal.cluster.replacement import vacancies
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slot_owners import epochs, old_files, open_slots, ownership
+from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role, ownership
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.markers import Persistence
 from shoal.cluster.state.unsaved import Unsaved
@@ -119,13 +119,13 @@ def ignore_failed_saves(patch: MonkeyPatch) -> None:
 
 @bug("competes without the data", operation="move_replica")
 def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
-    genuine = ownership.become_replica
+    genuine = own_role.become_replica
 
     def become_replica(context, primary):
         genuine(context, primary)
         context.has_shard_data = True
 
-    patch.setattr(ownership, "become_replica", become_replica)
+    patch.setattr(own_role, "become_replica", become_replica)
 
 
 @bug("competes without the data", operation="move_replica", appendonly=True)
@@ -307,7 +307,7 @@ def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
 
 @bug("lost:|wipes its replica", fault="power_failure", cluster_durable_replicas=1)
 def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
-    patch.setattr(terms, "_is_quorum", lambda context, state, others: True)
+    patch.setattr(takeover_quorum, "is_reached", lambda context, state, others: True)
 
 
 @bug("restarted as complete", fault="power_failure", cluster_durable_replicas=1, appendfsync="everysec")
@@ -360,7 +360,7 @@ def believe_late_packets(patch: MonkeyPatch) -> None:
     )
     patch.setattr(old_files, "contradicts_ownership", _do_nothing)
     for name in "recognize_successor", "follow_successor":
-        patch.setattr(ownership, name, unless_demoted(getattr(ownership, name)))
+        patch.setattr(own_role, name, unless_demoted(getattr(own_role, name)))
 
 
 @bug("could serve", story="blackout", cluster_replica_validity_factor=10, appendonly=True)
@@ -392,7 +392,7 @@ def distrust_an_aof_after_a_kill(patch: MonkeyPatch) -> None:
 
 @durable_crash_bug(needs=lambda options: max(options.replicas) == 3 and _skips_fsyncs(options))
 def wait_for_a_node_that_is_no_member(patch: MonkeyPatch) -> None:
-    patch.setattr(terms, "_is_retired", lambda view, state, node: False)
+    patch.setattr(shard_nodes, "_is_retired", lambda view, state, node: False)
 
 
 def _skips_fsyncs(options: Options) -> bool:

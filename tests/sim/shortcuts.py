@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster import ticks
 from shoal.cluster.health import replica_progress
 from shoal.cluster.layout.planning import resharding
-from shoal.cluster.membership import gossip
+from shoal.cluster.membership import pings
 from shoal.node.runtime import node as runtime
 from shoal.node.server.cluster.migration import completion
 from shoal.node.server.monitoring.traffic import Traffic
@@ -19,7 +19,7 @@ def shortcuts(tick_ms: int) -> list[tuple[object, str, object]]:
         # Periodic work and polling follow the run's tick.
         (ticks, "CRON_MS", tick_ms),
         (runtime, "CRON_SECONDS", tick_ms / 1000),
-        (gossip, "RANDOM_PING_EVERY_MS", 10 * tick_ms),
+        (pings, "RANDOM_PING_EVERY_MS", 10 * tick_ms),
         (primary_link, "MAX_RETRY_MS", max(tick_ms, primary_link.MAX_RETRY_MS)),
         (completion, "ASK_EVERY_MS", max(tick_ms, completion.ASK_EVERY_MS)),
         (replica_progress, "LONGEST_TICK_MS", max(tick_ms, replica_progress.LONGEST_TICK_MS)),

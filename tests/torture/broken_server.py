@@ -23,7 +23,7 @@ PLANTED_BUGS = {
         "shoal.node.server.durable.durable_mode.DurableMode.sort_output": lambda *_: None,
     },
     "any-node-wins-a-term": {
-        f"{TERMS}._is_quorum": lambda *_: True,
+        "shoal.cluster.durable.takeover_quorum.is_reached": lambda *_: True,
         f"{TERMS}.is_primary_behind": lambda *_: False,
         f"{TERM_STATE}.nodes_ahead": property(lambda _: []),
     },

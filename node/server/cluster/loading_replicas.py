@@ -11,7 +11,7 @@ again, because it may never get through its files.
 
 from __future__ import annotations
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.replication.stream import PING
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
 

@@ -29,7 +29,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import MigrateKeys
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"

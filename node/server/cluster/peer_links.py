@@ -10,7 +10,7 @@ from itertools import count
 import hiredis
 
 from shoal.cluster.addressing import Addressing
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.settings import uses_tls_to_peers
 from shoal.node.server.config.config import Config

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.events import ReplicasObserved
 from shoal.cluster.state.health import ReplicaLink
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.state.gates import Gates
 from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream

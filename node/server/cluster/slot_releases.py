@@ -7,7 +7,8 @@ timeout (`cluster/slot_owners/releases.py`).
 
 from __future__ import annotations
 
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.state.client_state import Blocked, BlockReason

@@ -6,7 +6,7 @@ import hiredis
 
 from shoal.cluster.effects import TryLogin
 from shoal.cluster.events import LoginTried
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.replication.psync_client import TRIES_LOGIN
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.peer_links import (

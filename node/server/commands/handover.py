@@ -17,7 +17,7 @@ from shoal.node.server.server import Server
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.durable.terms import nodes_in_shard
+from shoal.cluster.durable.shard_nodes import nodes_in_shard
 from shoal.cluster.effects import Level
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.markers import Marker, Members, Term

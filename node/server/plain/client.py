@@ -29,7 +29,7 @@ from typing import NamedTuple, cast
 
 from shoal.cluster.effects import Level
 from shoal.cluster.routing import Refusal as ClusterError
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.resp.replies import NULL_ARRAY
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.client_limits import MAX_UNSENT_BYTES

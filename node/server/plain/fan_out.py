@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import cast
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.cluster.outage import GRACE_MS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import cast
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.jobs.schedule import NEVER, NOW

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import cast
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.commands.spec import RunsOn
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Reply

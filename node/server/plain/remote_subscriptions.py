@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.fan_out import ALL_PERMISSIONS, BEST_EFFORT_MS, FanOut, NodeRequest

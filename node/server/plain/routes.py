@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.state.context import ServerContext
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.acl.users import User
 from shoal.node.server.plain.upstream import Incarnation, SessionState, Upstream, UpstreamSession
 from shoal.node.server.state.context import ServerContext

@@ -20,7 +20,7 @@ from shoal.cluster.events import (
 from shoal.cluster.slots import SLOT_COUNT
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 FIELD = b"cluster-slot-states"
 """The auxiliary RDB field. It has `5>id,` for a migrating slot and `6<id,` for an importing one."""

@@ -49,7 +49,7 @@ from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 FIRST_RETRY_MS = 50
 MAX_RETRY_MS = 1000

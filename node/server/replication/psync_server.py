@@ -23,7 +23,7 @@ from shoal.node.server.writes.replica import Replica, ReplicaState
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 
 class PsyncServer:

@@ -15,7 +15,7 @@ from shoal.node.server.state.session import Session
 from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_proof import LinkProof
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 DENIALS = ("NOAUTH ", "NOPERM ", "WRONGPASS ")
 DENIED = "refuses this node's masteruser and masterauth"

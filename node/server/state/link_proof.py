@@ -22,7 +22,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
-    from shoal.cluster.state.view import Node
+    from shoal.cluster.state.node import Node
 
 COMMAND, NONCE, TAG = b"LINK-PROOF", b"NONCE", b"TAG"
 MAX_REPLY_BYTES = 4096

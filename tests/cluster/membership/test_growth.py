@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import MessageType, Ping
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.cluster.ticks import CRON_MS
 from tests.cluster.world import PORT, ClusterWorld, Host, has_converged, knows_all
 

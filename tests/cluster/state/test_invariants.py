@@ -8,7 +8,8 @@ from shoal.cluster.state.fencing_table import FencingTable, MigrationEntry
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.invariants import check
 from shoal.cluster.state.markers import Term
-from shoal.cluster.state.view import ClusterView, Node, Roster
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView, Roster
 from shoal.cluster.state.voter_list import VoterList
 
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.invariants import check
+from shoal.cluster.state.node import Node as KnownNode
 from shoal.cluster.state.view import ClusterView
-from shoal.cluster.state.view import Node as KnownNode
 from tests.sim.checkers import Violation
 from tests.sim.checkers.datasets import HOME_SLOT, database_of, info_of, is_in_sync, owns
 from tests.sim.nodes.node import Node

@@ -6,7 +6,7 @@ from itertools import count
 
 from pytest import MonkeyPatch
 
-from shoal.cluster.durable import terms
+from shoal.cluster.durable import takeover_quorum
 from shoal.cluster.layout import bootstrap, detach, discovery
 from shoal.cluster.layout.planning.inventory import Group
 from shoal.cluster.settings import Layout
@@ -58,5 +58,5 @@ def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
 
 @bug("too few copies|lost:", feature="layout durable", story="old_nodes_first", cluster_layout=Layout(3, 1))
 def fence_no_node(patch: MonkeyPatch) -> None:
-    patch.setattr(terms, "_is_fenced", lambda context, state: False)
-    patch.setattr(terms, "_doubts_files", lambda context, state: False)
+    patch.setattr(takeover_quorum, "_is_fenced", lambda context, state: False)
+    patch.setattr(takeover_quorum, "doubts_files", lambda context, state: False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cluster.durable import terms
+from shoal.cluster.durable import takeover_quorum
 from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
@@ -45,8 +45,10 @@ def test_a_durable_shard_takes_a_spare(layout, role):
 @pytest.mark.parametrize("has_rule", [True, False])
 def test_a_replaced_node_does_not_take_over(monkeypatch, has_rule):
     if not has_rule:
-        monkeypatch.setattr(terms, "_is_fenced", lambda context, state: False)
-        monkeypatch.setattr(terms, "_doubts_files", lambda context, state: False)  # it would save this write
+        monkeypatch.setattr(takeover_quorum, "_is_fenced", lambda context, state: False)
+        monkeypatch.setattr(
+            takeover_quorum, "doubts_files", lambda context, state: False
+        )  # it would save this write
     fleet = three_shards(1, **DURABLE)
     primary = fleet.owner_of(0)
     (old,) = kill(replica_of(fleet, primary))

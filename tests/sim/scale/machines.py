@@ -15,8 +15,8 @@ from shoal.cluster.events import Event, LinkClosed, MessageReceived, Replication
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.node import Link
 from shoal.cluster.state.saved import SavedConfig, SavedNode
-from shoal.cluster.state.view import Link
 from tests.sim.scale.costs import step_ms
 from tests.sim.scheduler import Scheduler
 

@@ -14,7 +14,7 @@ from contextlib import closing
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.dataset.copies import PART_BYTES, CopyJob
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_state import Handoff, Stage
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.cluster.migration import peer_calls, protocol

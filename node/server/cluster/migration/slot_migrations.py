@@ -19,8 +19,8 @@ from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import paused_slots
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.history import Kind
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import Shard
-from shoal.cluster.state.view import Node
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys

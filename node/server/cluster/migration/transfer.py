@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal

@@ -10,7 +10,7 @@ from collections import deque
 
 import hiredis
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.resp.writer import encode_commands
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shard_queries.scatter_gather import (

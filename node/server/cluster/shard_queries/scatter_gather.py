@@ -15,7 +15,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_of, slots_of, without
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.node.commands.shard_query import Answers, ShardQuery
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.cluster.shard_queries.scope import Scope

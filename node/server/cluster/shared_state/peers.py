@@ -25,7 +25,8 @@ import hiredis
 from shoal.cluster.effects import Level
 from shoal.cluster.quorum import is_joint_majority
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.peer_links import (

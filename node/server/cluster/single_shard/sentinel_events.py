@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import Push
 from shoal.node.server.clients.pubsub import PubSub

@@ -15,7 +15,8 @@ from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.cluster.state.health import HealthReport
-    from shoal.cluster.state.view import ClusterView, Node
+    from shoal.cluster.state.node import Node
+    from shoal.cluster.state.view import ClusterView
 
 Fields = dict[str, str | int]
 

@@ -9,7 +9,7 @@ from shoal.cluster import reports
 from shoal.cluster.addressing import Addressing
 from shoal.cluster.effects import RESTARTED_EMPTY
 from shoal.cluster.slots import SLOT_COUNT, key_slot
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.server import Server

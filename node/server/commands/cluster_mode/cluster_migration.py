@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
-from shoal.cluster.state.view import ClusterView, Node
+from shoal.cluster.state.node import Node
+from shoal.cluster.state.view import ClusterView
 from shoal.node.commands.counts import parse_slot
 from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.dataset.algorithms.numbers import parse_integer

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage, format_handoffs
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.migration import protocol

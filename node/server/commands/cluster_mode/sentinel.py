@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from shoal.cluster.events import ReplacePrimary
 from shoal.cluster.failover.successors import NO_MAJORITY
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, CommandError, Reply, Status
 from shoal.node.server.cluster.single_shard.sentinel_failover import await_failover

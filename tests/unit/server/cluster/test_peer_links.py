@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from shoal.cluster.state.view import Node
+from shoal.cluster.state.node import Node
 from shoal.node.server.cluster.peer_links import client_address_of
 from shoal.node.server.config.config import Config
 from shoal.node.server.gate_table import GATES
