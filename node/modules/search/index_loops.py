@@ -6,7 +6,7 @@ from __future__ import annotations
 from array import array
 from typing import Any
 
-from shoal.node.modules.search import array_casts
+from shoal.node.modules import array_casts
 
 
 def _place(entries: array[int], entry: int) -> int:

@@ -12,7 +12,7 @@ from typing import Any
 
 from numpy import ascontiguousarray, dtype, empty, zeros
 
-from shoal.node.modules.search import array_casts
+from shoal.node.modules import array_casts
 
 _FREQUENCY = 0xFFFF
 MIN_SQUARE, MAX_SQUARE = 1e-75, 1e76

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from heapq import heappush, heapreplace
 from math import inf, sqrt
 
-from shoal.node.modules.search import array_casts
+from shoal.node.modules import array_casts
 
 CHUNK_SIZE = 256
 MAX_LETTERS, MAX_BYTES = 255, 512

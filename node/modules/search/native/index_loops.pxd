@@ -3,7 +3,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from shoal.node.modules.search.native cimport array_casts
+from shoal.node.modules.native cimport array_casts
 
 ctypedef int64_t* Integers
 

@@ -1,0 +1,1 @@
+"""The C code that the loops of several modules share."""
