@@ -87,8 +87,8 @@ class Aggregation(QueryRequest):
         self.options = plan.options
         self.stages = instances(plan.options.stages, call.rng)
         self.leading = self.stages[: plan.leading_count]
-        self._others = self.stages[plan.leading_count :]
-        self._next = None if is_ranked or not self._others else self._others[0]
+        has_next = not is_ranked and plan.leading_count < len(self.stages)
+        self._next = self.stages[plan.leading_count] if has_next else None
         self._reader: Reader | None = None
         self._rounds_left: list[list[bytes]] = []
         """The keys for each."""
@@ -247,7 +247,7 @@ class Aggregation(QueryRequest):
 
     def rows(self) -> Stream:
         """Yield the rows of the reply."""
-        return self.through(self._others, self._rounds())
+        return self.through(self.stages[self._plan.leading_count :], self._rounds())
 
     def _rounds(self) -> Stream:
         answers: list[Answer | FormerAnswer] = []

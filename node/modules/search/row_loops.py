@@ -3,9 +3,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from numpy import ndarray
+
+from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, as_reply, size_of
 from shoal.node.modules.search.documents import read_document
 from shoal.node.modules.search.rows.layout import KEY_NAME, Layout
 from shoal.node.modules.search.words import exact, rounded, to_number
@@ -146,10 +150,22 @@ def taken(columns: dict[bytes, Any], positions: Any) -> dict[bytes, Any]:
     return result
 
 
-def values_size(values: Iterable[Any], overhead: int, size_of: Callable[[Any], int]) -> int:
-    """Return the sum of `size_of`, which is the `overhead` and any length for a string or null."""
+def values_of(column: Any) -> list[Value]:
+    """Return a `Column` of `aggregation/batches.py` as a list."""
+    if isinstance(column, list):
+        return column
+    if isinstance(column, ndarray):
+        return [None if math.isnan(number) else number for number in column.tolist()]
+    return picked(column.texts, column.codes.tolist())
+
+
+def column_size(column: Any) -> int:
+    """Return about how many bytes a column takes."""
+    if isinstance(column, ndarray):
+        return column.nbytes
     size = 0
-    for value in values:
+    overhead = VALUE_BYTES
+    for value in values_of(column):
         if type(value) is bytes:
             size += overhead + len(value)
         else:
@@ -157,7 +173,13 @@ def values_size(values: Iterable[Any], overhead: int, size_of: Callable[[Any], i
     return size
 
 
-def rounded_numbers(numbers: list[float]) -> list[Any]:
+def replies_of(column: Any) -> list[Any]:
+    if isinstance(column, ndarray):
+        return _rounded_numbers(column.tolist())
+    return [value if type(value) is bytes else as_reply(value) for value in values_of(column)]
+
+
+def _rounded_numbers(numbers: list[float]) -> list[Any]:
     """Print each number, or give None for NaN."""
     texts: list[bytes | None] = []
     for value in numbers:
@@ -178,7 +200,7 @@ def field_maps(
 ) -> list[dict[bytes, Any]]:
     """Return each row's fields, without hidden columns. Those that have `places` come last, in that order."""
     rows: list[dict[bytes, Any]] = [{} for _ in range(count)]
-    names = [name for name in columns if name not in places and not name.startswith(b"\0")]
+    names = [name for name in columns if name not in places and not _is_hidden(name)]
     names += [name for name in places if name in columns]
     for name in names:
         shows_null = name in nullable
@@ -186,3 +208,7 @@ def field_maps(
             if value is not None or shows_null:
                 rows[number][name] = value
     return rows
+
+
+def _is_hidden(name: bytes) -> bool:
+    return name.startswith(b"\0")

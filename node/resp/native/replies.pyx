@@ -72,6 +72,8 @@ cdef bint _write(Buffer* out, reply, int resp, int depth) except -1:
     elif kind is list or kind is tuple or kind is BulkStrings:
         write_array(out, len(reply))
         return _write_all(out, reply, resp, depth + 1)
+    elif kind is dict:
+        return _write_dict(out, <dict>reply, resp, depth + 1)
     elif kind is bool:
         return _write_line(out, b"#", b"t" if reply else b"f") if resp == 3 else _write(out, +reply, resp, 0)
     elif kind is Decimal and resp == 3:
@@ -93,8 +95,8 @@ cdef bint _write_compound(Buffer* out, reply, int resp, int depth) except -1:
     if kind is BulkPairs and len(reply) % 2 == 0:
         write_map(out, len(reply) // 2, resp)
         return _write_all(out, reply, resp, depth)
-    if kind is dict or kind is Pairs or (kind is ByKey and resp == 3):
-        pairs = reply.items() if kind is dict else reply.items
+    if kind is Pairs or (kind is ByKey and resp == 3):
+        pairs = reply.items
         write_map(out, len(pairs), resp)
         return _write_pairs(out, pairs, len(pairs), False, resp, depth)
     if kind is ByKey:
@@ -120,6 +122,16 @@ cdef bint _write_compound(Buffer* out, reply, int resp, int depth) except -1:
         append(out, slice_of(<bytes?>reply.encode(resp)))
         return True
     return kind is Verbatim and resp == 2 and _write(out, reply.text, resp, depth)
+
+
+cdef bint _write_dict(Buffer* out, dict reply, int resp, int depth) except -1:
+    if depth > MAX_DEPTH or len(reply) > MAX_ITEMS:
+        return False
+    write_map(out, len(reply), resp)
+    for key, value in reply.items():
+        if out.size > MAX_BYTES or not (_write(out, key, resp, depth) and _write(out, value, resp, depth)):
+            return False
+    return True
 
 
 cdef bint _write_pairs(Buffer* out, pairs, Py_ssize_t count, bint is_nested, int resp, int depth) except -1:

@@ -15,10 +15,9 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
-from shoal.node.modules.search.aggregation.values import VALUE_BYTES, Value, as_number, as_reply, size_of
+from shoal.node.modules.search.aggregation.values import Value, as_number
 from shoal.node.modules.search.index.loops import FEW, match_loops, row_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
-from shoal.plugin import Reply
 
 Column: TypeAlias = "Numbers | list[Value] | Coded"
 """In an array, NaN stands for null. A computed NaN needs a list."""
@@ -80,34 +79,13 @@ Stream: TypeAlias = Iterator[Any]
 
 
 picked = row_loops.picked
+values_of = row_loops.values_of
+replies_of = row_loops.replies_of
+column_size = row_loops.column_size
 
 
 def are_texts_or_null(values: Iterable[object]) -> bool:
     return _TEXT_OR_NULL.issuperset(map(type, values))
-
-
-def column_size(column: Column) -> int:
-    if isinstance(column, np.ndarray):
-        return column.nbytes
-    return row_loops.values_size(values_of(column), VALUE_BYTES, size_of)
-
-
-def values_of(column: Column) -> list[Value]:
-    if isinstance(column, list):
-        return column
-    if isinstance(column, Coded):
-        return picked(column.texts, column.codes.tolist())
-    values: list[Value] = column.tolist()
-    if has_nan(column):
-        for position in np.isnan(column).nonzero()[0].tolist():
-            values[position] = None
-    return values
-
-
-def replies_of(column: Column) -> list[Reply]:
-    if isinstance(column, np.ndarray):
-        return row_loops.rounded_numbers(column.tolist())
-    return [value if type(value) is bytes else as_reply(value) for value in values_of(column)]
 
 
 def has_nan(numbers: Numbers) -> bool:

@@ -1,6 +1,7 @@
 # The C types of `row_loops.py`.
 
 cimport cython
+from libc cimport math
 from libc.stdint cimport int64_t
 
 cdef int64_t _ROWS_PER_CHECK, _BYTES_PER_CHECK, _FIELD_BYTES, _FIELD_WORK
@@ -32,15 +33,18 @@ cpdef list result_maps(dict columns, Py_ssize_t count)
 
 cpdef list picked(values, positions)
 cpdef dict taken(dict columns, positions)
+cpdef values_of(column)
 
 
-@cython.locals(size=int64_t)
-cpdef int64_t values_size(values, int64_t overhead, size_of) except -1
+@cython.locals(size=int64_t, overhead=int64_t)
+cpdef int64_t column_size(column) except -1
 
 
 @cython.locals(number=double)
-cpdef list rounded_numbers(list numbers)
+cdef list _rounded_numbers(list numbers)
 
 
 @cython.locals(shows_null=bint, number=Py_ssize_t)
 cpdef list field_maps(dict columns, Py_ssize_t count, dict places, set nullable, listed)
+
+cdef bint _is_hidden(bytes name) except -1

@@ -47,9 +47,13 @@ class Loader:
         self._as_array = self._is_json and (query.dialect >= 3 or options.expands_json)
         self._sources = options.loads
         self._feeds_groups = feeds_groups
-        self.names = [*options.loads, *[EVERYTHING] * (options.loads_all and not options.is_grouped)]
-        self.names += [MATCHED_TERMS] * options.needs_terms
-        self._terms = MatchedTerms(query, options) if options.needs_terms else None
+        self.names = list(options.loads)
+        if options.loads_all and not options.is_grouped:
+            self.names.append(EVERYTHING)
+        self._terms: MatchedTerms | None = None
+        if options.needs_terms:
+            self.names.append(MATCHED_TERMS)
+            self._terms = MatchedTerms(query, options)
         self._indexed = {name for name in options.loads if self._has(name, name in options.implied)}
         self.needs_documents = len(self._indexed) < len(self.names)
         self.most_documents = 64 if self._is_json else 1024
@@ -75,7 +79,9 @@ class Loader:
         index = self._index
         columns: dict[bytes, Column] = {}
         expiries, now_ms = index.expiries, self._db.keyspace.now_ms
-        for name in filter(self._indexed.__contains__, names):
+        for name in names:
+            if name not in self._indexed:
+                continue
             source = self._sources[name]
             if source == KEY:
                 columns[name] = picked(index.keys, ids.tolist())
