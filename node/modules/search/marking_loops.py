@@ -1,15 +1,28 @@
 # cython: annotation_typing=False
-"""Finds words in the text that they came from, and puts tags around them. See `showing/`."""
+"""Finds words in the text that they came from, tags them, and cuts out the fragments around them.
+
+The cuts are at the same places as in Redis. See `showing/`.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
+from shoal.node.modules.search.showing.styles import Summary, Tags
 from shoal.node.modules.search.word_loops import split_words
 
 Mark = tuple[int, int, int, int]
 """A word's start and end in the text, its position among the indexed words, and the number of its term."""
 
+MAX_GAP = 8
+"""Marked words that are further apart belong to different fragments."""
+
+_WORD_BYTES = 6
+"""LEN counts words of this size."""
+_SPACES = re.compile(rb"\s+")
+_IS_SEPARATOR = bytes([byte in b" \t!\"#$%&'()*+,-./:;<=>?@[]^`{|}~" for byte in range(256)])
+_TO_SPACES = bytes.maketrans(b"\t\n\v\f\r", b"     ")
 _IS_LETTER = bytes([len(split_words(b"%c" % byte)) for byte in range(256)])
 _IS_ALPHANUMERIC = bytearray([(b"%c" % byte).isalnum() for byte in range(256)])
 _CAN_BE_ESCAPED = bytes([len(split_words(b"\\%c" % byte)) for byte in range(256)])
@@ -55,14 +68,15 @@ def find_marks(
         if at > start:
             count += 1
             position += 1
-            if words is not None or position <= exact_until or not is_passed[data[start]]:
-                word = _word_of(text[start:at]) if words is None else words[count - 1]
+            may_match = words is not None or not is_passed[data[start]]
+            if may_match or position <= exact_until:
+                word = _word_of(data[start:at]) if words is None else words[count - 1]
                 if word in stop_words:
                     position -= 1
-                elif word in terms:
+                elif may_match and word in terms:
                     marks.append((start, at, position, terms[word]))
                     exact_until = position + exact_gap
-                elif stems is not None and (stem := stems[word]) in terms:
+                elif may_match and stems is not None and (stem := stems[word]) in terms:
                     marks.append((start, at, position, terms[stem]))
                     exact_until = position + exact_gap
         at += 1
@@ -70,14 +84,117 @@ def find_marks(
 
 
 def _word_of(piece: bytes) -> bytes:
-    return piece.lower() if piece.isalnum() else split_words(piece)[0]
+    """Return a word as it is indexed. Most have only small letters, and need no copy."""
+    for byte in piece:
+        if not ord("a") <= byte <= ord("z"):
+            return piece.lower() if piece.isalnum() else split_words(piece)[0]
+    return piece
 
 
 def tagged(text: bytes, start: int, end: int, marks: list[Mark], opening: bytes, closing: bytes) -> bytes:
     """Return a part of the text, which has these marks."""
     pieces: list[bytes] = []
     for first, beyond, _, _ in marks:
-        pieces += text[start:first], opening, text[first:beyond], closing
+        pieces += _piece(text, start, first), opening, _piece(text, first, beyond), closing
         start = beyond
-    pieces.append(text[start:end])
+    pieces.append(_piece(text, start, end))
     return b"".join(pieces)
+
+
+def _piece(text: bytes, start: int, end: int) -> bytes:
+    """Return `text[start:end]`. In C, a pointer is cut without the objects for a slice and its ends."""
+    data = text
+    return data[start:end] if 0 <= start <= end <= len(text) else text[start:end]
+
+
+# --- summaries -------------------------------------------------------------------------------------
+
+
+def beginning(text: bytes, summary: Summary) -> bytes:
+    """Return the start of a text without marks. It lacks the last word, unless that is the only one."""
+    size = _WORD_BYTES * (summary.length * summary.fragments + 1)
+    head = _single_spaced(text[:size])
+    if end := _run_start(head, 0, len(head), False):
+        return head[:end].rstrip()
+    return (head if len(text) <= size else _whole_letters(head)).rstrip()
+
+
+def summarized(
+    text: bytes, marks: list[Mark], rarities: list[int], summary: Summary, tags: Tags, has_spaces: bool
+) -> bytes:
+    """Return the fragments with the most and rarest terms, in the order of the text."""
+    groups = _best_groups(marks, rarities, summary.fragments)
+    pieces: list[bytes] = []
+    lowest = 0
+    for number, group in enumerate(groups, 1):
+        start, _, first, _ = group[0]
+        _, end, last, _ = group[-1]
+        spare = summary.length - (last - first + 1 - len(group))
+        if spare > 0:
+            reach = spare // 2 * _WORD_BYTES
+            highest = groups[number][0][0] if number < len(groups) else len(text)
+            start = _context_start(text, max(start - reach, lowest), start, has_spaces)
+            end = _context_end(text, end, min(end + reach, highest), has_spaces)
+        lowest = group[-1][1]
+        pieces += _single_spaced(tagged(text, start, end, group, tags[0], tags[1])), summary.separator
+    return b"".join(pieces)
+
+
+def _best_groups(marks: list[Mark], rarities: list[int], count: int) -> list[list[Mark]]:
+    """Group neighboring marks, and keep the `count` groups with the highest scores."""
+    groups: list[list[Mark]] = []
+    last = -MAX_GAP
+    for mark in marks:
+        if mark[2] - last > MAX_GAP:
+            groups.append([])
+        groups[-1].append(mark)
+        last = mark[2]
+    if len(groups) <= count:
+        return groups
+    ranked = sorted([(-_score(group, rarities), number) for number, group in enumerate(groups)])
+    best = sorted([number for _, number in ranked[:count]])
+    return [groups[number] for number in best]
+
+
+def _score(group: list[Mark], rarities: list[int]) -> int:
+    terms = {mark[3] for mark in group}
+    return sum([rarities[term] for term in terms])
+
+
+def _context_start(text: bytes, lowest: int, start: int, has_spaces: bool) -> int:
+    """Extend a fragment to the left. The outermost word may be cut, so it is left out."""
+    if not has_spaces:
+        return start - len(_whole_letters(text[lowest:start]))
+    word_end = _run_end(text, lowest, start, False)
+    return _run_end(text, word_end, start, True)
+
+
+def _context_end(text: bytes, end: int, highest: int, has_spaces: bool) -> int:
+    """Like `_context_start`, to the right."""
+    if not has_spaces:
+        return end + len(_whole_letters(text[end:highest]))
+    word_start = _run_start(text, end, min(highest + 1, len(text)), False)
+    return max(_run_start(text, end, word_start, True), end + 1)
+
+
+def _run_end(text: bytes, start: int, end: int, of_separators: bool) -> int:
+    """Skip the separators, or the other bytes, with which a range begins."""
+    while start < end and _IS_SEPARATOR[text[start]] == of_separators:
+        start += 1
+    return start
+
+
+def _run_start(text: bytes, start: int, end: int, of_separators: bool) -> int:
+    """Like `_run_end`, backwards."""
+    while start < end and _IS_SEPARATOR[text[end - 1]] == of_separators:
+        end -= 1
+    return end
+
+
+def _whole_letters(text: bytes) -> bytes:
+    return text.decode(errors="ignore").encode()
+
+
+def _single_spaced(text: bytes) -> bytes:
+    text = text.translate(_TO_SPACES)
+    return _SPACES.sub(b" ", text) if text.find(b"  ") >= 0 else text

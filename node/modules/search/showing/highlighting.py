@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import msgspec
 
@@ -26,7 +27,6 @@ from shoal.node.modules.search.query.planner import Planner
 from shoal.node.modules.search.query.scoring import Scorer
 from shoal.node.modules.search.schema.definition import TEXT, Definition, Field
 from shoal.node.modules.search.showing.styles import Style, Styles
-from shoal.node.modules.search.showing.summaries import MAX_GAP, fragments, opening
 from shoal.node.modules.search.words import shown
 from shoal.plugin import CommandError
 
@@ -136,7 +136,8 @@ class Highlighter:
         self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
         self._initials = {term[:1] for term in numbers}
         self._letters = b"".join({term.removeprefix(STEM_MARK)[:1] for term in numbers})
-        self._exact_gap = MAX_GAP if any(summary for _, (_, summary) in styled.values()) else 0
+        has_summaries = any(summary for _, (_, summary) in styled.values())
+        self._exact_gap = marking_loops.MAX_GAP if has_summaries else 0
         self._added_bytes = 0
 
     def apply(self, keys: list[bytes], contents: list[list[bytes] | None], as_arrays: bool) -> None:
@@ -162,6 +163,7 @@ class Highlighter:
 
     def _begin(self, row: int) -> None:
         self._terms, self._language = self._common, self._languages[row]
+        self._is_segmented = chinese.is_segmented(self._language)
         if self._optional:
             self._terms = self._common.copy()
             for terms, among in self._optional:
@@ -179,16 +181,14 @@ class Highlighter:
     def _in_text(self, text: bytes, field: Field, style: Style) -> bytes:
         (tags, summary), marks = style, self._marks(text, field)
         if not marks:
-            return opening(text, summary) if summary and not tags else text
+            return marking_loops.beginning(text, summary) if summary and not tags else text
         tags = tags or _NO_TAGS
         if summary is None:
             self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1])))
             return marking_loops.tagged(text, 0, len(text), marks, *tags)
         self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1]) + len(summary.separator)))
-        has_spaces = not chinese.is_segmented(self._language) or text.isascii()
-        return summary.separator.join(
-            [*fragments(text, marks, self._rarities, summary, tags, has_spaces), b""]
-        )
+        has_spaces = not self._is_segmented or text.isascii()
+        return marking_loops.summarized(text, marks, self._rarities, summary, tags, has_spaces)
 
     def _add_bytes(self, size: int) -> None:
         """Long tags can make a reply far larger than its documents."""
@@ -203,8 +203,8 @@ class Highlighter:
             return []
         if len(text) > MAX_TEXT_BYTES:
             raise CommandError(f"HIGHLIGHT and SUMMARIZE take a text of at most {MAX_TEXT_BYTES} bytes")
-        if chinese.is_segmented(language):
-            return chinese.marks_in(text, lambda segmented: self._find(segmented, indexed, language))
+        if self._is_segmented:
+            return chinese.marks_in(text, partial(self._find, indexed=indexed, language=language))
         return self._find(text, indexed, language)
 
     def _find(self, text: bytes, indexed: TextField, language: bytes) -> list[marking_loops.Mark]:
