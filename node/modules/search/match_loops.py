@@ -57,6 +57,19 @@ def are_between(ids: Any, numbers: Any, low: float, high: float) -> Any:
     return mask
 
 
+def rectangles_meet(boxes: Any, left: float, bottom: float, right: float, top: float) -> Any:
+    """Return which boxes meet a rectangle. Each has its lowest x, y and z, and then its highest."""
+    sides: Any = ascontiguousarray(boxes, _DOUBLE).ravel()
+    mask: Any = empty(len(sides) // 6, _FLAG)
+    side_at = array_casts.doubles(sides)
+    meets = array_casts.flags(mask)
+    for position in range(len(mask)):
+        at = 6 * position
+        meets_in_x = side_at[at] <= right and side_at[at + 3] >= left
+        meets[position] = meets_in_x and side_at[at + 1] <= top and side_at[at + 4] >= bottom
+    return mask
+
+
 def page_of(
     keys: list[bytes], ids: Any, distances: dict[bytes, Any], positions: list[int]
 ) -> tuple[list[bytes], dict[bytes, list[float]]]:

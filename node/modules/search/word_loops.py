@@ -53,6 +53,15 @@ def words_of(text: bytes) -> list[bytes]:
     return [word for word in words if word != BETWEEN_VALUES] if BETWEEN_VALUES[0] in text else words
 
 
+def have_phrase(texts: Sequence[bytes | None], ids: list[int], phrase: bytes) -> list[bool]:
+    """Return whether each document's text contains the phrase. Both are `joined`, and `texts` are by id."""
+    found = []
+    for id_ in ids:
+        text = texts[id_]
+        found.append(text is not None and text.find(phrase) >= 0)
+    return found
+
+
 def are_among(text: bytes, starts: list[int], ends: list[int], words: set[bytes]) -> bytearray:
     """Return 1 for each part of the text that is one of the words, and 0 for the others."""
     found = bytearray(len(starts))

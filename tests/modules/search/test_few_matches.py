@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 import tracemalloc
+from itertools import product
 from random import Random
 
 import numpy as np
 import pytest
 
-from shoal.node.modules.search.index import matrix, numbers, vectors
+from shoal.node.modules.search.index import geometry, matrix, numbers, vectors
 from shoal.node.modules.search.index.loops import match_loops
 from shoal.node.modules.search.index.matrix import ID_BITS, Matrix
 from shoal.node.modules.search.query import steps
@@ -70,6 +71,15 @@ def test_distances_do_not_depend_on_the_number_of_vectors(monkeypatch, metric):
         return [node.run(line % among, vector()) for among in ("*", "@g:{1}", "@g:{2}") * 15]
 
     assert answers(1000) == answers(-1)
+
+
+@pytest.mark.parametrize("few", [1000, -1])
+def test_a_box_meets_a_rectangle_that_it_touches(monkeypatch, few):
+    monkeypatch.setattr(geometry, "FEW", few)
+    corners = list(product([*range(7), math.nan], repeat=2))
+    boxes = np.array([(x, y, 0, x + 1, y + 1, 0) for x, y in corners])
+    mask = geometry.rectangles_meet(boxes, (2, 4, 0, 3, 5, 0))
+    assert mask.tolist() == [1 <= x <= 3 and 3 <= y <= 5 for x, y in corners]
 
 
 @pytest.mark.parametrize("element", [1e-45, 1e-42, 1e-30, 3e38])

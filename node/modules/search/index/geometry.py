@@ -11,10 +11,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from shoal.node.modules.search.extras import library
+from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Mask, Numbers
 from shoal.node.modules.search.index.wkt import Ring, ShapeError
 
 _WKB_POINT, _WKB_POLYGON = 1, 3
+_VALID = "Valid Geometry"
 _HEMISPHERE = 1.41
 """A little less than the chord of a right angle."""
 _ROUNDING, _ROUNDING_METERS = 1e-12, 1e-7
@@ -35,6 +37,9 @@ class Shape(NamedTuple):
 
 def rectangles_meet(boxes: NDArray[np.float64], box: tuple[float, ...]) -> Mask:
     left, bottom, _, right, top, _ = box
+    if len(boxes) <= FEW:
+        mask: Mask = match_loops.rectangles_meet(boxes, left, bottom, right, top)
+        return mask
     return (boxes[:, 0] <= right) & (boxes[:, 1] <= top) & (boxes[:, 3] >= left) & (boxes[:, 4] >= bottom)
 
 
@@ -93,8 +98,8 @@ def _are_near_border(polygons: Any, points: Any) -> Mask:
 def flat_shape(rings: list[Ring]) -> Shape:
     shapely, points = library(b"FLAT"), sum(map(len, rings))
     geometry = shapely.from_wkb(_binary(rings))
-    if points > 1 and not shapely.is_valid(geometry):
-        raise ShapeError(f"invalid geometry: {shapely.is_valid_reason(geometry)}")
+    if points > 1 and (reason := shapely.is_valid_reason(geometry)) != _VALID:
+        raise ShapeError(f"invalid geometry: {reason}")
     xs, ys = zip(*rings[0], strict=True)
     memory = 200 + (points > 1) * 200 * len(rings) + 24 * points
     return Shape(geometry, (min(xs), min(ys), 0, max(xs), max(ys), 0), points, memory)

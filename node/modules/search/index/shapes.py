@@ -41,6 +41,22 @@ def _layer_of(left: float, right: float) -> float:
     return 4.0 ** math.ceil(math.frexp(max(right - left, _NARROWEST))[1] / 2)
 
 
+class Strip:
+    """The documents whose boxes may reach between two values of x. It is valid until the next change."""
+
+    def __init__(self, layers: dict[float, SortedPairs], left: float, right: float) -> None:
+        self._runs: list[tuple[SortedPairs, Span]] = []
+        self.count = 0
+        for width, pairs in layers.items():
+            span = pairs.span(left - width, right)
+            self._runs.append((pairs, span))
+            self.count += pairs.count(span)
+
+    def ids(self) -> Ids:
+        runs = [pairs.ids(span) for pairs, span in self._runs]
+        return runs[0] if len(runs) == 1 else np.concatenate([NO_IDS, *runs])
+
+
 class ShapeIndex:
     def __init__(self, field: Field) -> None:
         self._field, is_flat = field, b"FLAT" in field.flags
@@ -109,23 +125,16 @@ class ShapeIndex:
             shape = self._shape(read_rings(text))
         except ShapeError as error:
             raise CommandError(f"Error querying geoshape index: {error}") from None
-        library(self._system).prepare(shape.geometry)
+        if shape.points > 1:
+            library(self._system).prepare(shape.geometry)
         return shape
 
     def have_shapes(self, ids: Ids) -> Mask:
         return self._fingerprints[ids] > 0
 
-    def _runs(self, shape: Shape) -> list[tuple[SortedPairs, Span]]:
-        left, right = shape.box[0], shape.box[3]
-        return [(pairs, pairs.span(left - width, right)) for width, pairs in self._layers.items()]
-
-    def count_in_strip(self, shape: Shape) -> int:
-        return sum([pairs.count(span) for pairs, span in self._runs(shape)])
-
-    def in_strip(self, shape: Shape) -> Ids:
+    def strip_around(self, shape: Shape) -> Strip:
         """Return at least the documents that `are_near` accepts."""
-        runs = [pairs.ids(span) for pairs, span in self._runs(shape)]
-        return runs[0] if len(runs) == 1 else np.concatenate([NO_IDS, *runs])
+        return Strip(self._layers, shape.box[0], shape.box[3])
 
     def are_near(self, shape: Shape, ids: Ids) -> Mask:
         return self._may_meet(self._boxes.take(ids, axis=0), shape.box)

@@ -25,6 +25,10 @@ cpdef ids_in(list lists, int shift, int64_t field_bits)
 cpdef are_between(ids, numbers, double low, double high)
 
 
+@cython.locals(side_at=Doubles, meets=Flags, position=Py_ssize_t, at=Py_ssize_t, meets_in_x=bint)
+cpdef rectangles_meet(boxes, double left, double bottom, double right, double top)
+
+
 @cython.locals(size=Py_ssize_t, position=Py_ssize_t, id_at=Integers)
 cpdef tuple page_of(list keys, ids, dict distances, list positions)
 

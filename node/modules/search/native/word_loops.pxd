@@ -14,6 +14,10 @@ cpdef bytes joined_words(texts, frozenset stop_words, bint keeps_empty)
 cpdef list words_of(bytes text)
 
 
+@cython.locals(text=bytes)
+cpdef list have_phrase(texts, list ids, bytes phrase)
+
+
 @cython.locals(found=bytearray, number=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t)
 cpdef bytearray are_among(bytes text, list starts, list ends, set words)
 

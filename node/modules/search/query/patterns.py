@@ -36,7 +36,7 @@ def matching_terms(
         return iter(())
     start = re.split(rb"[*?\\]", text, maxsplit=1)[0] if kind == "WILDCARD" else text * (kind == "PREFIX")
     # A sigma has its own form at the end of a word, and a pattern does not tell where the word ends.
-    has_sigma = not keeps_case and _SIGMA in _with_one_sigma(text)
+    has_sigma = not keeps_case and not text.isascii() and _SIGMA in _with_one_sigma(text)
     if has_sigma:
         text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
     elif kind == "PREFIX":

@@ -196,8 +196,9 @@ class Planner:
         return self._expander.members(group)
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
-        search = partial(matching_terms, node, keeps_case, min_affix=self._progress.min_affix)
-        return self._progress.terms(id(node), postings, search)[: self._progress.max_terms]
+        min_affix, max_terms = self._progress.pattern_limits()
+        search = partial(matching_terms, node, keeps_case, min_affix=min_affix)
+        return self._progress.terms(id(node), postings, search)[:max_terms]
 
     def _pattern(self, node: nodes.Pattern) -> Step:
         """As in Redis, a document gets the score of only one of the terms."""
@@ -281,7 +282,7 @@ class Planner:
         phrase, columns = word_loops.joined(node.words), [field.words for field in fields]
 
         def have_phrase(ids: list[int]) -> list[bool]:
-            found = [[(column[id_] or b"").find(phrase) >= 0 for id_ in ids] for column in columns]
+            found = [word_loops.have_phrase(column, ids, phrase) for column in columns]
             return found[0] if len(found) == 1 else list(map(any, zip(*found, strict=True)))
 
         return self._verified(step, (id(node), *fields), have_phrase)
@@ -390,9 +391,8 @@ class Planner:
                 require_libraries(field)
             return NOTHING
         shape, is_disjoint = index.query_shape(node.shape), node.relation == b"DISJOINT"
-        near = steps.Predicate(
-            index.count_in_strip(shape), partial(index.in_strip, shape), partial(index.are_near, shape), score
-        )
+        strip = index.strip_around(shape)
+        near = steps.Predicate(strip.count, strip.ids, partial(index.are_near, shape), score)
         relate = partial(index.relate, b"INTERSECTS" if is_disjoint else node.relation, shape, self._check)
         step = self._verified(near, id(node), relate)
         if not is_disjoint:

@@ -11,7 +11,6 @@ Why it ends: attempts are limited, and the last one does not give up.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
-from functools import cached_property
 from itertools import chain
 from typing import Any, TypeAlias
 
@@ -71,15 +70,14 @@ class Progress:
         self._combined: dict[Hashable, Notes] = {}
         self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
         """The terms that were found, and those that the index has got since the search for them began."""
+        self._pattern_limits: tuple[int, int | None] | None = None
 
-    @cached_property
-    def min_affix(self) -> int:
-        """This and `max_terms` limit a pattern. They stay the same through all attempts."""
-        return MIN_PREFIX(self._call)
-
-    @cached_property
-    def max_terms(self) -> int | None:
-        return most if (most := MAX_EXPANSIONS(self._call)) > 0 else None
+    def pattern_limits(self) -> tuple[int, int | None]:
+        """Return the shortest affix of a pattern, and its most terms. They stay the same in all attempts."""
+        if self._pattern_limits is None:
+            max_terms = MAX_EXPANSIONS(self._call)
+            self._pattern_limits = MIN_PREFIX(self._call), (max_terms if max_terms > 0 else None)
+        return self._pattern_limits
 
     @property
     def now_ms(self) -> int:

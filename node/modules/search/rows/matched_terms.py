@@ -84,12 +84,13 @@ class MatchedTerms:
         if isinstance(value, bytes):
             return [value if keeps_case else lowered(value)]
         found: list[bytes] = []
-        for terms in matching_terms(value, keeps_case, postings.terms, self._progress.min_affix):
+        min_affix, max_terms = self._progress.pattern_limits()
+        for terms in matching_terms(value, keeps_case, postings.terms, min_affix):
             self._budget.check()
             found += terms
             if len(found) > MAX_QUERY_TERMS:
                 break
-        return found[: self._progress.max_terms]
+        return found[:max_terms]
 
 
 def _positions(postings: Postings, term: bytes, bits: int, ids: Ids) -> list[int]:
