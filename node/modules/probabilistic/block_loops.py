@@ -15,19 +15,30 @@ _UINT32_MAX, _UINT64_MAX = 0xFFFFFFFF, 0xFFFFFFFFFFFFFFFF
 _MULTIPLIER_32, _MULTIPLIER_64 = 0x5BD1E995, 0xC6A4A7935BD1E995
 
 
+def _word_at(data: bytes | bytearray, at: int) -> int:
+    """Read 32 bits in little-endian order."""
+    highest = data[at + 3]
+    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | highest << 24
+
+
+def _tail(data: bytes, start: int, end: int) -> int:
+    """Read the few bytes after the last whole word."""
+    word = 0
+    for at in range(end, start, -1):
+        word = word << 8 | data[at - 1]
+    return word
+
+
 def murmur_32(item: bytes, seed: int) -> int:
     """Austin Appleby's MurmurHash2, which is in the public domain."""
     data, size = item, len(item)
-    state, word = (seed ^ size) & _UINT32_MAX, 0
-    for at in range(size):
-        byte = data[at]
-        word |= byte << (at & 3) * 8
-        if at & 3 == 3:
-            word = word * _MULTIPLIER_32 & _UINT32_MAX
-            state = (state * _MULTIPLIER_32 ^ (word ^ word >> 24) * _MULTIPLIER_32) & _UINT32_MAX
-            word = 0
-    if size & 3:
-        state = (state ^ word) * _MULTIPLIER_32 & _UINT32_MAX
+    state = (seed ^ size) & _UINT32_MAX
+    whole = size - (size & 3)
+    for at in range(0, whole, 4):
+        word = _word_at(data, at) * _MULTIPLIER_32 & _UINT32_MAX
+        state = (state * _MULTIPLIER_32 ^ (word ^ word >> 24) * _MULTIPLIER_32) & _UINT32_MAX
+    if whole < size:
+        state = (state ^ _tail(data, whole, size)) * _MULTIPLIER_32 & _UINT32_MAX
     state = (state ^ state >> 13) * _MULTIPLIER_32 & _UINT32_MAX
     return state ^ state >> 15
 
@@ -35,16 +46,13 @@ def murmur_32(item: bytes, seed: int) -> int:
 def murmur_64(item: bytes, seed: int) -> int:
     """Its variant MurmurHash64A."""
     data, size = item, len(item)
-    state, word = seed ^ (size * _MULTIPLIER_64 & _UINT64_MAX), 0
-    for at in range(size):
-        byte = data[at]
-        word |= byte << (at & 7) * 8
-        if at & 7 == 7:
-            word = word * _MULTIPLIER_64 & _UINT64_MAX
-            state = (state ^ (word ^ word >> 47) * _MULTIPLIER_64) * _MULTIPLIER_64 & _UINT64_MAX
-            word = 0
-    if size & 7:
-        state = (state ^ word) * _MULTIPLIER_64 & _UINT64_MAX
+    state = seed ^ (size * _MULTIPLIER_64 & _UINT64_MAX)
+    whole = size - (size & 7)
+    for at in range(0, whole, 8):
+        word = (_word_at(data, at) | _word_at(data, at + 4) << 32) * _MULTIPLIER_64 & _UINT64_MAX
+        state = (state ^ (word ^ word >> 47) * _MULTIPLIER_64) * _MULTIPLIER_64 & _UINT64_MAX
+    if whole < size:
+        state = (state ^ _tail(data, whole, size)) * _MULTIPLIER_64 & _UINT64_MAX
     state = (state ^ state >> 47) * _MULTIPLIER_64 & _UINT64_MAX
     return state ^ state >> 47
 
@@ -141,13 +149,20 @@ class Block:
 
     def word(self, index: int) -> int:
         """Return one of the numbers of 32 bits that fill the block."""
-        page, at, word = self._page(4 * index), 4 * index & _IN_PAGE, 0
-        for place in range(4):
-            byte = page[at + place]
-            word |= byte << 8 * place
-        return word
+        page = self._page(4 * index)
+        return _word_at(page, _word_start(page, index))
 
     def set_word(self, index: int, word: int) -> None:
-        page, at = self._own_page(4 * index), 4 * index & _IN_PAGE
+        page = self._own_page(4 * index)
+        at = _word_start(page, index)
+        data = page
         for place in range(4):
-            page[at + place] = word >> 8 * place & 255
+            data[at + place] = word >> 8 * place & 255
+
+
+def _word_start(page: bytearray, index: int) -> int:
+    """Return where a word of a block is in its page."""
+    at = 4 * index & _IN_PAGE
+    if at + 4 > len(page):
+        raise IndexError(index)
+    return at

@@ -8,27 +8,151 @@ spread around it.
 from __future__ import annotations
 
 import math
+import sys
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable
-from typing import Any
 
+from shoal.node.modules import array_casts
+
+CENTROID_BYTES = 16
+
+_OVERHEAD_BYTES = 400
+_NO_NUMBERS = array("d")
+_LARGEST = sys.float_info.max
 _TWO_PI = 6.283185307179586
 _NAN, _INFINITY = float("nan"), float("inf")
 _MAX_QUICKSORT = 6144
 """Quicksort can take quadratic time. This is enough for a compression of 1,000."""
 
 
-def compress(means: list[float], weights: list[float], total: float, compression: float) -> None:
-    """Merge neighbors, in place. A centroid may weigh the less, the nearer it is to either end."""
-    if len(means) <= _MAX_QUICKSORT:
-        _quicksort(means, weights, 0, len(means) - 1, -_INFINITY)
-    else:
+def capacity_for(compression: int) -> int:
+    return 6 * compression + 10
+
+
+class Centroids:
+    """Each centroid stands for `weight` observations around its `mean`.
+
+    The first `merged` are sorted. Later ones wait for the next compression.
+    """
+
+    __slots__ = ("compressions", "means", "merged", "total", "weights")
+
+    def __init__(self, means: array[float], weights: array[float], compressions: int) -> None:
+        self.means = means
+        self.weights = weights
+        self.merged = len(means)
+        self.total = _sum(weights)
+        self.compressions = compressions
+
+    def copied(self) -> Centroids:
+        copy = Centroids(self.means[:], self.weights[:], self.compressions)
+        copy.merged = self.merged
+        return copy
+
+    def compressed(self, compression: int) -> Centroids:
+        """Return sorted centroids, which may be these. Nothing changes."""
+        if self.merged == len(self.means) or self.total <= 1:
+            return self
+        if len(self.means) != len(self.weights):
+            raise ValueError("a centroid has no weight")
+        means, weights = _sorted(self.means, self.weights)
+        mean_at = array_casts.doubles(means)
+        weight_at = array_casts.doubles(weights)
+        count = _merge_neighbors(mean_at, weight_at, len(means), self.total, compression)
+        return Centroids(means[:count], weights[:count], self.compressions + 1)
+
+
+class Digest:
+    """The observations of a t-digest. `t_digest.py` explains its `view`."""
+
+    __slots__ = ("centroids", "compression", "maximum", "minimum", "view")
+
+    def __init__(self, compression: int) -> None:
+        self.compression = compression
+        self.minimum = _LARGEST
+        self.maximum = -_LARGEST
+        self.centroids = Centroids(_NO_NUMBERS[:], _NO_NUMBERS[:], 0)
+        self.view: Centroids | None = None
+
+    def memory_bytes(self) -> int:
+        """It includes room for a view, since a read is not counted."""
+        count = len(self.centroids.means)
+        return _OVERHEAD_BYTES + CENTROID_BYTES * (count + min(count, self.compression))
+
+    def viewed(self) -> Centroids:
+        if self.view is None:
+            self.view = self.centroids.compressed(self.compression)
+        return self.view
+
+    def estimates(self) -> Estimates:
+        return Estimates(self)
+
+    def compress(self) -> None:
+        self.centroids = self.viewed()
+        self.view = None
+
+    def add(self, means: array[float], weights: array[float]) -> None:
+        """Add centroids, and compress whenever the digest is full."""
+        self.view = None
+        limit = capacity_for(self.compression) - 1
+        start = 0
+        while start < len(means):
+            if len(self.centroids.means) >= limit:
+                self.compress()
+            end = start + max(limit - len(self.centroids.means), 1)
+            added = weights[start:end]
+            self.centroids.means.extend(means[start:end])
+            self.centroids.weights.extend(added)
+            self.centroids.total += _sum(added)
+            start = end
+        mean_at = array_casts.doubles(means)
+        for index in range(len(means)):
+            self._extend_range(mean_at[index])
+
+    def observe(self, values: list[float]) -> None:
+        """Like `add`, for single observations."""
+        self.view = None
+        limit = capacity_for(self.compression) - 1
+        for value in values:
+            if len(self.centroids.means) >= limit:
+                self.compress()
+            self.centroids.means.append(value)
+            self.centroids.weights.append(1.0)
+            self.centroids.total += 1.0
+            self._extend_range(value)
+
+    def _extend_range(self, value: float) -> None:
+        if not self.minimum <= value <= self.maximum:
+            self.minimum = min(self.minimum, value)
+            self.maximum = max(self.maximum, value)
+
+
+def _sum(numbers: array[float]) -> float:
+    number_at = array_casts.doubles(numbers)
+    total = 0.0
+    for index in range(len(numbers)):
+        total += number_at[index]
+    return total
+
+
+def _sorted(means: array[float], weights: array[float]) -> tuple[array[float], array[float]]:
+    """Return copies in the order of the means."""
+    if len(means) > _MAX_QUICKSORT:
         order = sorted(range(len(means)), key=means.__getitem__)
-        means[:], weights[:] = map(means.__getitem__, order), map(weights.__getitem__, order)
+        return array("d", map(means.__getitem__, order)), array("d", map(weights.__getitem__, order))
+    means = means[:]
+    weights = weights[:]
+    _quicksort(array_casts.doubles(means), array_casts.doubles(weights), 0, len(means) - 1, -_INFINITY)
+    return means, weights
+
+
+def _merge_neighbors(
+    means: array[float], weights: array[float], count: int, total: float, compression: float
+) -> int:
+    """Merge in place, and return the new count. A centroid may weigh the less, the nearer it is to an end."""
     scale = compression / (_TWO_PI * total * math.log(total))
     last, before = 0, 0.0
-    for index in range(1, len(means)):
+    for index in range(1, count):
         mean, weight, last_mean, last_weight = means[index], weights[index], means[last], weights[last]
         joint = last_weight + weight
         low, high = before / total, (before + joint) / total
@@ -41,10 +165,10 @@ def compress(means: list[float], weights: list[float], total: float, compression
             before += last_weight
             last += 1
             means[last], weights[last] = mean, weight
-    del means[last + 1 :], weights[last + 1 :]
+    return last + 1
 
 
-def _quicksort(means: list[float], weights: list[float], first: int, last: int, floor: float) -> None:
+def _quicksort(means: array[float], weights: array[float], first: int, last: int, floor: float) -> None:
     """The order of equal means decides which are merged. With these pivots, it is the same as in Redis.
 
     No mean of the range is below `floor`. So equal means need no scan.
@@ -68,7 +192,7 @@ def _quicksort(means: list[float], weights: list[float], first: int, last: int, 
         _swap(means, weights, first, last)
 
 
-def _swap(means: list[float], weights: list[float], one: int, other: int) -> None:
+def _swap(means: array[float], weights: array[float], one: int, other: int) -> None:
     means[one], means[other] = means[other], means[one]
     weights[one], weights[other] = weights[other], weights[one]
 
@@ -89,21 +213,25 @@ class Estimates:
     Like Redis, it asks for them only if it needs them, since that compresses the digest.
     """
 
-    __slots__ = ("_before", "_is_loaded", "_maximum", "_means", "_minimum", "_total", "_view", "_weights")
+    __slots__ = ("_before", "_digest", "_is_loaded", "_maximum", "_means", "_minimum", "_total", "_weights")
 
-    def __init__(self, view: Callable[[], Any], total: float, minimum: float, maximum: float) -> None:
-        self._view, self._total, self._minimum, self._maximum = view, total, minimum, maximum
+    def __init__(self, digest: Digest) -> None:
+        self._digest = digest
+        self._total = digest.centroids.total
+        self._minimum = digest.minimum
+        self._maximum = digest.maximum
         self._is_loaded = False
 
     def _load(self) -> None:
-        view = self._view()
+        view = self._digest.viewed()
         self._means: array[float] = view.means
         self._weights: array[float] = view.weights
         self._before: array[float] = self._weights[:]
         """The weight before each centroid, and then the total."""
         self._before.append(0.0)
-        sums, total = self._before, 0.0
-        for index in range(len(sums)):
+        sums = array_casts.doubles(self._before)
+        total = 0.0
+        for index in range(len(self._before)):
             sums[index], total = total, total + sums[index]
         self._is_loaded = True
 

@@ -6,7 +6,9 @@ In the compiled module, `data` and `out` are C pointers. Only the scan of a heap
 
 import math
 from array import array
+from operator import itemgetter
 
+from shoal.node.modules import array_casts
 from shoal.node.modules.probabilistic import block_loops
 
 _VALUE_OVERHEAD, _NAME_OVERHEAD = 112, 40
@@ -70,7 +72,8 @@ def _sum_page(
     result: block_loops.Block, start: int, sources: list[block_loops.Block], weights: list[int]
 ) -> bool:
     cells = min(block_loops._IN_PAGE + 1, result.size - start) >> 2
-    totals = array("q", [0]) * cells
+    sums = array("q", [0]) * cells
+    totals = array_casts.integers(sums)
     for index in range(len(sources)):
         source, weight = sources[index], weights[index]
         page = _checked(source._page(start), cells)
@@ -122,6 +125,15 @@ class HeavyKeeper:
         old, self.names[entry] = self.names[entry], name
         self.name_bytes += 0 if name is None else len(name) + _NAME_OVERHEAD
         self.name_bytes -= 0 if old is None else len(old) + _NAME_OVERHEAD
+
+    def ranking(self) -> list[tuple[bytes, int]]:
+        """Return the items with their counts, the most frequent first."""
+        entries = []
+        for entry, name in enumerate(self.names):
+            if count := self.heap.word(2 * entry + 1):
+                entries.append((name or b"", count))
+        entries.sort(key=itemgetter(1), reverse=True)
+        return entries
 
     def contains(self, item: bytes) -> bool:
         return self._entry_of(item, block_loops.murmur_32(item, _FINGERPRINT_SEED)) >= 0

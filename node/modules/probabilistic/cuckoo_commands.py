@@ -123,12 +123,13 @@ def _replies(outcomes: list[int | CommandError], reply_for: dict[int, int]) -> R
 def _parse_insert(call: Call, name: str, arguments: Sequence[bytes]) -> tuple[int | None, list[bytes]]:
     """Redis reads only the first letter of a keyword. With NOCREATE, there is no capacity."""
     capacity, creates, words = defaults.cf_initial_size(call), True, iter(arguments)
-    for word in map(bytes.upper, words):
-        if word.startswith(b"I"):
+    for word in words:
+        letter = word[:1].upper()
+        if letter == b"I":
             break
-        if word.startswith(b"N"):
+        if letter == b"N":
             creates = False
-        elif not word.startswith(b"C"):
+        elif letter != b"C":
             raise CommandError(UNKNOWN_ARGUMENT)
         elif (operand := next(words, None)) is not None:
             capacity = require_integer(operand, "Bad capacity")
@@ -144,8 +145,10 @@ def _opened(call: Call, key: bytes, cuckoo: CuckooFilter | None, capacity: int |
     if cuckoo is None:
         if capacity is None:
             raise CommandError(NOT_FOUND)
-        options = defaults.cf_bucket_size, defaults.cf_max_iterations, defaults.cf_expansion_factor
-        cuckoo = _build(call, capacity, *(option(call) for option in options))
+        bucket_size = defaults.cf_bucket_size(call)
+        iterations = defaults.cf_max_iterations(call)
+        expansion = defaults.cf_expansion_factor(call)
+        cuckoo = _build(call, capacity, bucket_size, iterations, expansion)
         store(call, key, cuckoo, None)
     elif len(cuckoo.tables) >= defaults.cf_max_expansions(call) and not call.is_replaying:
         raise CommandError(TOO_MANY_TABLES)

@@ -17,72 +17,24 @@ The cases:
 from __future__ import annotations
 
 import math
-import sys
-from collections.abc import Iterator, Sequence
+from array import array
+from collections.abc import Iterator
 from typing import Self
 
-from shoal.node.modules.probabilistic.centroids import Centroids
 from shoal.node.modules.probabilistic.loops import centroid_loops
 from shoal.node.modules.probabilistic.sketch import MAX_COUNT, require
 from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
 
 MAX_OBSERVATIONS = 1 << 52
 """Up to here, a double counts in halves."""
-CENTROID_BYTES, OVERHEAD_BYTES = 16, 400
-
-
-def capacity_for(compression: int) -> int:
-    return 6 * compression + 10
 
 
 @data_type("TDIS-TYPE")
-class TDigest(ModuleValue):
-    __slots__ = ("centroids", "compression", "maximum", "minimum", "view")
+class TDigest(centroid_loops.Digest, ModuleValue):
+    __slots__ = ()
 
     saves_while_changing = True
     is_built_in = True
-
-    def __init__(self, compression: int) -> None:
-        self.compression = compression
-        self.minimum, self.maximum = sys.float_info.max, -sys.float_info.max
-        self.centroids = Centroids((), (), 0)
-        self.view: Centroids | None = None
-
-    def viewed(self) -> Centroids:
-        if self.view is None:
-            self.view = self.centroids.compressed(self.compression)
-        return self.view
-
-    def estimates(self) -> centroid_loops.Estimates:
-        return centroid_loops.Estimates(self.viewed, self.centroids.total, self.minimum, self.maximum)
-
-    def compress(self) -> None:
-        self.centroids, self.view = self.viewed(), None
-
-    def add(self, means: Sequence[float], weights: Sequence[float]) -> None:
-        self.view, start, limit = None, 0, capacity_for(self.compression) - 1
-        while start < len(means):
-            if len(self.centroids.means) >= limit:
-                self.compress()
-            centroids = self.centroids
-            end = start + max(limit - len(centroids.means), 1)
-            centroids.means.extend(means[start:end])
-            centroids.weights.extend(some := weights[start:end])
-            centroids.total += sum(some)
-            start = end
-        if means:
-            self.minimum, self.maximum = min(self.minimum, min(means)), max(self.maximum, max(means))
-
-    def add_one(self, value: float) -> None:
-        """A quicker `add` for one observation, which is what most commands have."""
-        self.view = None
-        if len(self.centroids.means) >= capacity_for(self.compression) - 1:
-            self.compress()
-        self.centroids.means.append(value)
-        self.centroids.weights.append(1.0)
-        self.centroids.total += 1.0
-        if not self.minimum <= value <= self.maximum:
-            self.minimum, self.maximum = min(self.minimum, value), max(self.maximum, value)
 
     def copied(self) -> Self:
         copy = type(self)(self.compression)
@@ -91,17 +43,13 @@ class TDigest(ModuleValue):
             copy.viewed()
         return copy
 
-    def memory_bytes(self) -> int:
-        """It includes room for a view, since a read is not counted."""
-        count = len(self.centroids.means)
-        return OVERHEAD_BYTES + CENTROID_BYTES * (count + min(count, self.compression))
-
     def effort(self) -> int:
         return 2 * len(self.centroids.means)
 
     def save(self) -> Iterator[Item]:
         view = self.viewed()
-        head = float(self.compression), self.minimum, self.maximum, capacity_for(self.compression)
+        capacity = centroid_loops.capacity_for(self.compression)
+        head = float(self.compression), self.minimum, self.maximum, capacity
         counts = len(view.means), 0, view.compressions, float(view.total), 0.0
         return iter((*head, *counts, *view.means, *view.weights))
 
@@ -113,7 +61,10 @@ class TDigest(ModuleValue):
         unmerged = yield from items.signed()
         compressions = yield from items.signed()
         yield from _doubles(items, 2)  # the sums of the weights
-        require(1 <= compression < 1 << 28 and capacity == capacity_for(int(compression)), "the compression")
+        require(
+            1 <= compression < 1 << 28 and capacity == centroid_loops.capacity_for(int(compression)),
+            "the compression",
+        )
         require(0 <= merged <= capacity and 0 <= compressions < MAX_COUNT, "the number of centroids")
         means = yield from _doubles(items, merged)
         weights = yield from _doubles(items, merged)
@@ -125,8 +76,8 @@ class TDigest(ModuleValue):
             (pair for pair in zip(means, weights, strict=True) if pair[1]), key=lambda pair: pair[0]
         )
         digest = cls(int(compression))
-        digest.view = digest.centroids = Centroids(
-            (mean for mean, _ in pairs), (weight for _, weight in pairs), compressions
+        digest.view = digest.centroids = centroid_loops.Centroids(
+            array("d", [mean for mean, _ in pairs]), array("d", [weight for _, weight in pairs]), compressions
         )
         if pairs:
             digest.minimum, digest.maximum = min(minimum, pairs[0][0]), max(maximum, pairs[-1][0])

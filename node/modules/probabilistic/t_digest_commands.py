@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from itertools import repeat
 
+from shoal.node.modules.probabilistic.loops import centroid_loops
 from shoal.node.modules.probabilistic.sketch import (
     MAX_SKETCH_BYTES,
     as_info,
@@ -14,11 +15,10 @@ from shoal.node.modules.probabilistic.sketch import (
     require_room,
     wrong_count,
 )
-from shoal.node.modules.probabilistic.t_digest import CENTROID_BYTES, MAX_OBSERVATIONS, TDigest, capacity_for
+from shoal.node.modules.probabilistic.t_digest import MAX_OBSERVATIONS, TDigest
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
 DEFAULT_COMPRESSION, MAX_COMPRESSION = 100, 100_000
-FEW_OBSERVATIONS = 4
 PER_CENTROID = 300
 """The work of merging."""
 REPORTED_BYTES = 8
@@ -26,6 +26,12 @@ REPORTED_BYTES = 8
 
 PREFIX = "ERR T-Digest: "
 BAD_VALUE = PREFIX + "error parsing value"
+BAD_OBSERVATION = PREFIX + "error parsing val parameter"
+BAD_QUANTILE = PREFIX + "error parsing quantile"
+BAD_CDF = PREFIX + "error parsing cdf"
+BAD_RANK = PREFIX + "error parsing rank"
+BAD_LOW_CUT = PREFIX + "error parsing low_cut_percentile"
+BAD_HIGH_CUT = PREFIX + "error parsing high_cut_percentile"
 
 
 def _error(text: str) -> CommandError:
@@ -42,10 +48,6 @@ def _read(call: Call, key: bytes) -> TDigest:
     return _existing(call.db.read_as(key, TDigest))
 
 
-def _number(text: bytes, name: str) -> float:
-    return require_float(text, f"{PREFIX}error parsing {name}")
-
-
 def _positive(text: bytes, name: str) -> int:
     if (number := require_integer(text, f"{PREFIX}error parsing {name}")) < 1:
         raise _error(f"{name} needs to be a positive integer")
@@ -55,7 +57,8 @@ def _positive(text: bytes, name: str) -> int:
 def _new(call: Call, compression: int, too_large: str) -> TDigest:
     if compression > MAX_COMPRESSION and not call.is_replaying:
         raise _error(too_large)
-    require_room(call, CENTROID_BYTES * capacity_for(compression), MAX_SKETCH_BYTES, PREFIX + too_large)
+    size = centroid_loops.CENTROID_BYTES * centroid_loops.capacity_for(compression)
+    require_room(call, size, MAX_SKETCH_BYTES, PREFIX + too_large)
     return TDigest(compression)
 
 
@@ -87,17 +90,13 @@ def add(call: Call, key: bytes, *texts: bytes) -> Reply:
         digest.compress()
         call.propagate(b"TDIGEST.CDF", key, b"0")
         call.propagate(b"TDIGEST.ADD", key, *texts)
-    if len(values) <= FEW_OBSERVATIONS:
-        for value in values:
-            digest.add_one(value)
-    else:
-        digest.add(values, [1.0] * len(values))
+    digest.observe(values)
     call.db.changed(key, "tdigest.add", len(values))
     return OK
 
 
 def _observation(text: bytes) -> float:
-    if math.isinf(value := require_float(text, PREFIX + "error parsing val parameter")):
+    if math.isinf(value := require_float(text, BAD_OBSERVATION)):
         raise _error("val parameter needs to be a finite number")
     return value
 
@@ -110,9 +109,9 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     sources = [_read(call, name) for name in arguments[:count]]
     if old is not None and not overrides:
         compression, sources = compression or old.compression, [old, *sources]
-    compression = compression or max(source.compression for source in sources)
+    compression = compression or max([source.compression for source in sources])
     digest = _new(call, compression, "allocation of destination digest failed")
-    if sum(source.centroids.total for source in sources) > MAX_OBSERVATIONS:
+    if sum([source.centroids.total for source in sources]) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
     budget, seen = budget_for(call, 20 * len(set(sources))), set()
     for source in sources:
@@ -157,13 +156,13 @@ def quantile(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 
 def _fraction(text: bytes) -> float:
-    if not 0 <= (fraction := require_float(text, PREFIX + "error parsing quantile")) <= 1:
+    if not 0 <= (fraction := require_float(text, BAD_QUANTILE)) <= 1:
         raise _error("quantile should be in [0,1]")
     return fraction
 
 
 def cdf(call: Call, key: bytes, *texts: bytes) -> Reply:
-    digest, values = _read(call, key), [_number(text, "cdf") for text in texts]
+    digest, values = _read(call, key), [require_float(text, BAD_CDF) for text in texts]
     if call.is_replaying:  # see `t_digest.py`
         _existing(call.db.change_as(key, TDigest)).compress()
         call.db.changed(key, None)
@@ -194,7 +193,7 @@ def _values_at(digest: TDigest, texts: Sequence[bytes], *, is_reversed: bool) ->
 
 
 def _rank(text: bytes) -> int:
-    if (number := require_integer(text, PREFIX + "error parsing rank")) < 0:
+    if (number := require_integer(text, BAD_RANK)) < 0:
         raise _error("rank needs to be non negative")
     return number
 
@@ -205,7 +204,8 @@ def byrevrank(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Reply:
     digest = _read(call, key)
-    low, high = _number(low_cut, "low_cut_percentile"), _number(high_cut, "high_cut_percentile")
+    low = require_float(low_cut, BAD_LOW_CUT)
+    high = require_float(high_cut, BAD_HIGH_CUT)
     if not (0 <= low <= 1 and 0 <= high <= 1):
         raise _error("low_cut_percentile and high_cut_percentile should be in [0,1]")
     if low >= high:
@@ -215,7 +215,7 @@ def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Rep
 
 def info(call: Call, key: bytes) -> Reply:
     digest = _read(call, key)
-    centroids, capacity = digest.view or digest.centroids, capacity_for(digest.compression)
+    centroids, capacity = digest.view or digest.centroids, centroid_loops.capacity_for(digest.compression)
     merged_weight = int(sum(centroids.weights[: centroids.merged]))
     fields: dict[str, Reply] = {
         "Compression": digest.compression,
@@ -226,6 +226,6 @@ def info(call: Call, key: bytes) -> Reply:
         "Unmerged weight": int(centroids.total) - merged_weight,
         "Observations": int(centroids.total),
         "Total compressions": centroids.compressions,
-        "Memory usage": REPORTED_BYTES + CENTROID_BYTES * capacity,
+        "Memory usage": REPORTED_BYTES + centroid_loops.CENTROID_BYTES * capacity,
     }
     return as_info(fields)

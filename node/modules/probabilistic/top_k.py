@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from operator import itemgetter
 from struct import Struct
 from typing import Self
 
@@ -27,13 +26,6 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
 
     def blocks(self) -> Sequence[block_loops.Block]:
         return self.buckets, self.heap
-
-    def ranking(self) -> list[tuple[bytes, int]]:
-        """Return the items with their counts, the most frequent first."""
-        counts = map(self.heap.word, range(1, 2 * len(self.names), 2))
-        entries = [(name or b"", count) for name, count in zip(self.names, counts, strict=True) if count]
-        entries.sort(key=itemgetter(1), reverse=True)
-        return entries
 
     def copied(self) -> Self:
         copy = type(self)(len(self.names), self.width, self.depth, self.decay)

@@ -11,11 +11,19 @@ cdef list _NO_PAGES
 cdef uint64_t _UINT32_MAX, _UINT64_MAX, _MULTIPLIER_32, _MULTIPLIER_64
 
 
-@cython.locals(data=Input, size=size_t, at=size_t, state=uint64_t, word=uint64_t, byte=uint64_t)
+@cython.locals(highest=uint64_t)
+cdef uint64_t _word_at(Input data, size_t at) noexcept
+
+
+@cython.locals(word=uint64_t, at=Py_ssize_t)
+cdef uint64_t _tail(Input data, Py_ssize_t start, Py_ssize_t end) noexcept
+
+
+@cython.locals(data=Input, size=size_t, at=size_t, state=uint64_t, word=uint64_t, whole=size_t)
 cdef uint64_t murmur_32(bytes item, uint64_t seed) except? 0
 
 
-@cython.locals(data=Input, size=size_t, at=size_t, state=uint64_t, word=uint64_t, byte=uint64_t)
+@cython.locals(data=Input, size=size_t, at=size_t, state=uint64_t, word=uint64_t, whole=size_t)
 cdef uint64_t murmur_64(bytes item, uint64_t seed) except? 0
 
 
@@ -43,8 +51,12 @@ cdef class Block:
 
     cdef int _set_byte(self, Py_ssize_t at, uint8_t byte) except -1
 
-    @cython.locals(page=bytearray, at=Py_ssize_t, word=uint64_t, place=int, byte=uint64_t)
+    @cython.locals(page=bytearray)
     cpdef uint64_t word(self, Py_ssize_t index) except? 0xFFFFFFFFFF
 
-    @cython.locals(page=bytearray, at=Py_ssize_t, place=int)
+    @cython.locals(page=bytearray, at=Py_ssize_t, data=cython.p_uchar, place=int)
     cpdef int set_word(self, Py_ssize_t index, uint64_t word) except -1
+
+
+@cython.locals(at=Py_ssize_t)
+cdef Py_ssize_t _word_start(bytearray page, Py_ssize_t index) except -1

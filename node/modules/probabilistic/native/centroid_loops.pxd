@@ -4,29 +4,73 @@ cimport cython
 from libc cimport math
 from libc.stdint cimport int64_t
 
-ctypedef double[::1] Doubles
+from shoal.node.modules.native cimport array_casts
 
-cdef double _TWO_PI, _NAN, _INFINITY
+ctypedef double* Doubles
+
+cdef double _TWO_PI, _NAN, _INFINITY, _LARGEST
+
+cpdef capacity_for(compression)
+
+
+@cython.final
+cdef class Centroids:
+    cdef readonly object means, weights
+    cdef readonly Py_ssize_t merged
+    cdef readonly int64_t compressions
+    cdef readonly double total
+
+    @cython.locals(copy=Centroids)
+    cpdef Centroids copied(self)
+
+    @cython.locals(mean_at=Doubles, weight_at=Doubles)
+    cdef Centroids compressed(self, int64_t compression)
+
+
+cdef class Digest:
+    cdef readonly int64_t compression
+    cdef public double minimum, maximum
+    cdef public Centroids centroids, view
+
+    cpdef Centroids viewed(self)
+    cpdef compress(self)
+
+    @cython.locals(limit=int64_t, start=int64_t, end=int64_t, mean_at=Doubles, index=Py_ssize_t)
+    cpdef add(self, means, weights)
+
+    @cython.locals(limit=int64_t)
+    cpdef observe(self, list values)
+
+    cdef void _extend_range(self, double value) noexcept
+
+
+@cython.locals(number_at=Doubles, total=double, index=Py_ssize_t)
+cdef double _sum(numbers) except? -1
+
+cdef tuple _sorted(means, weights)
 
 
 @cython.locals(
     scale=double, last=Py_ssize_t, index=Py_ssize_t, before=double, mean=double, weight=double,
     last_mean=double, last_weight=double, joint=double, low=double, high=double, shift=double,
 )
-cpdef void compress(list means, list weights, double total, double compression) except *
+cdef Py_ssize_t _merge_neighbors(
+    Doubles means, Doubles weights, Py_ssize_t count, double total, double compression
+) noexcept
 
 
 @cython.locals(pivot=double, mean=double, border=Py_ssize_t, index=Py_ssize_t)
-cdef void _quicksort(list means, list weights, Py_ssize_t first, Py_ssize_t last, double floor) except *
+cdef void _quicksort(Doubles means, Doubles weights, Py_ssize_t first, Py_ssize_t last, double floor) noexcept
 
-cdef int _swap(list means, list weights, Py_ssize_t one, Py_ssize_t other) except -1
+cdef void _swap(Doubles means, Doubles weights, Py_ssize_t one, Py_ssize_t other) noexcept
 
 cdef double _share(double value, double low, double high) noexcept
 
 
 @cython.final
 cdef class Estimates:
-    cdef object _view, _means, _weights, _before
+    cdef Digest _digest
+    cdef object _means, _weights, _before
     cdef double _total, _minimum, _maximum
     cdef bint _is_loaded
 

@@ -4,12 +4,13 @@ cimport cython
 from libc cimport math
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+from shoal.node.modules.native cimport array_casts
 from shoal.node.modules.probabilistic.native cimport block_loops
 from shoal.node.modules.probabilistic.native.block_loops cimport Block
 
 ctypedef const uint8_t* Input
 ctypedef uint8_t* Output
-ctypedef long long[::1] Totals
+ctypedef int64_t* Totals
 
 cdef Py_ssize_t _VALUE_OVERHEAD, _NAME_OVERHEAD
 cdef uint64_t _UINT32_MAX, _UINT64_MAX, _GOLDEN, _FIRST_MIX, _SECOND_MIX, _FINGERPRINT_SEED
