@@ -44,7 +44,7 @@ from shoal.node.modules.json.reading import (
     for_each,
     type_name,
 )
-from shoal.node.modules.json.text import as_values, text_loops
+from shoal.node.modules.json.text import as_number, as_values, text_loops
 from shoal.plugin import Budget, Call, CommandError, Reply
 
 NOT_AN_ARRAY = b"not an array"
@@ -65,7 +65,8 @@ def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 
 def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: bytes) -> Reply:
     path = path_of(written)
-    start, stop, *_ = *map(integer_of, limits[:2]), 0, 0
+    start = integer_of(limits[0]) if limits else 0
+    stop = integer_of(limits[1]) if len(limits) > 1 else 0
     if len(limits) > 2:
         raise wrong_arity("json.arrindex")
     value, document = value_of(call, text, "ERR "), read(call, key)
@@ -85,10 +86,10 @@ class _Sought:
 
     def __init__(self, text: bytes, budget: Budget) -> None:
         self._text, self._spend = text, budget.spend
-        (self._value,) = as_values(text)
         self._spellings: tuple[bytes, ...] = (b"0.0", b"-0.0") if text in (b"0.0", b"-0.0") else (text,)
-        if text[0] in (OBJECT, ARRAY) or (text[0] in NUMBERS and abs(self._value) >= 1 << 63):
+        if text[0] in (OBJECT, ARRAY) or (text[0] in NUMBERS and abs(as_number(text)) >= 1 << 63):
             self._spellings = ()
+        self._value = None if self._spellings else as_values(text)[0]
 
     def index(self, start: int, stop: int, node: Node) -> int:
         self._spend(2 * PYTHON_STEP)

@@ -223,7 +223,10 @@ class Series(ModuleValue):
 
 class SeriesIndex(LabelIndex):
     types = (Series,)
-    ignored_events = ("ts.add", "ts.add:dest", "ts.incrby", "ts.decrby")
+    ignored_events = (
+        *("ts.add", "ts.add:dest", "ts.incrby", "ts.decrby", "ts.del"),
+        *("ts.createrule:src", "ts.createrule:dest", "ts.deleterule:src", "ts.deleterule:dest"),
+    )
 
     def put(self, key: bytes, value: Value) -> None:
         self.set_labels(key, as_series(value).labels)

@@ -27,6 +27,8 @@ TAIL = struct.Struct(f"<ffQ{LINKS}I")
 """Follows the code: the norm, the range of Q8, the id, and how much smaller the id of each link is, or 0."""
 _SCALE_BYTES = _ID_BYTES = 8
 _Q8_SQUARED = np.float32(127 * 127)
+_ZERO, _ONE, _TWO = (np.array(number, np.float32) for number in range(3))
+"""numpy would convert a number of Python on each use."""
 
 
 class Quantization(IntEnum):
@@ -122,7 +124,7 @@ class Layout:
             products = rows["code"].astype(np.float32, copy=False) @ wanted.astype(np.float32)
             if self.quantization is Quantization.int8:
                 products *= rows["range"] * (np.float32(self.tail(query)[1]) / _Q8_SQUARED)
-        distances: Vector = np.fmax(np.fmin(1 - products, 2), 0)  # a loaded vector may have NaNs
+        distances: Vector = np.fmax(np.fmin(_ONE - products, _TWO), _ZERO)  # a loaded vector may have NaNs
         return distances
 
 

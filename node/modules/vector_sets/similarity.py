@@ -153,7 +153,11 @@ def links(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
     if vectors is None or name not in vectors.rows:
         return None
     own, count = vectors.rows[name], vectors.links
-    nearest = zip(*vectors.nearest(vectors.records[own], count + 1, DEFAULT_EFFORT), strict=True)
-    scores = [(vectors.names[row], 1 - distance / 2) for row, distance in nearest if row != own][:count]
-    layer: dict[bytes, Reply] = dict(scores)
-    return [layer if options else [*layer]]
+    rows, distances = vectors.nearest(vectors.records[own], count + 1, DEFAULT_EFFORT)
+    if own in rows:
+        del distances[rows.index(own)]
+        rows.remove(own)
+    names = [vectors.names[row] for row in rows[:count]]
+    if not options:
+        return [names]
+    return [{name: 1 - distance / 2 for name, distance in zip(names, distances, strict=False)}]
