@@ -23,9 +23,10 @@ import subprocess
 import sys
 import sysconfig
 import tomllib
-from concurrent.futures import ProcessPoolExecutor
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from itertools import count
 from pathlib import Path
@@ -78,6 +79,7 @@ COLD_MODULES = """
     keyspace_state library lua meter stream_node_loops stream_producer_loops
     stream_radix_tree table_values
 """
+MODULES_PER_WORKER = 30  # Cython leaves about 12 MB of garbage for each
 PRELUDE = "#define PY_SSIZE_T_CLEAN\n#include <Python.h>\n"
 CIMPORT = re.compile(r"(?:from +\S+ +)?cimport +(?:\([^)]*\)|.*)")
 INCLUDE = re.compile(r'^include "(.+)"', re.MULTILINE)
@@ -271,21 +273,30 @@ def translate(targets: dict[str, Path], processes: int) -> None:
         "quiet": True,
     }
     sources = module_sources(f"{root}/shoal/node")
-    # At the usual threshold, Cython spends two fifths of its time in the garbage collector.
-    pool = ProcessPoolExecutor(processes, initializer=gc.set_threshold, initargs=(1_000_000, 2))
+    modules = [Extension(name, sources[name]) for name in targets]
     progress = Progress("step 1 of 2, generating C", len(targets))
-    with TemporaryDirectory() as folder, pool:
-        jobs = {
-            name: pool.submit(cythonize, Extension(name, sources[name]), build_dir=folder, **options)
-            for name in targets
-        }
-        for name, job in jobs.items():
-            if not job.exception():
+    errors = []
+    with TemporaryDirectory() as folder:
+        for job in run_in_workers(partial(cythonize, build_dir=folder, **options), modules, processes):
+            if error := job.exception():
+                errors.append(str(error))
+            else:
                 (result,) = job.result()
-                store(result.sources[0], targets[name])
+                store(result.sources[0], targets[result.name])
             progress.advance()
-    if errors := [str(job.exception()) for job in jobs.values() if job.exception()]:
+    if errors:
         raise CompileError(f"Cython reported errors: {', '.join(errors)}")
+
+
+def run_in_workers(task: Callable, modules: list[Extension], processes: int) -> Iterator[Future]:
+    """Run the task for each module, in processes without a garbage collector.
+
+    Cython would spend two fifths of its time there. New processes for each batch limit the memory instead.
+    """
+    batch_size = processes * MODULES_PER_WORKER
+    for start in range(0, len(modules), batch_size):
+        with ProcessPoolExecutor(processes, initializer=gc.disable) as pool:
+            yield from [pool.submit(task, module) for module in modules[start : start + batch_size]]
 
 
 def remove_modules(directory: Path) -> None:
