@@ -34,7 +34,6 @@ OTHER_PYTHON_SOURCES = {
     "server/native/blocked_on_keys": "server/clients/blocked_on_keys.py",
     "server/native/pipelines": "server/plain/pipelines.py",
     "server/native/pubsub": "server/clients/pubsub.py",
-    "server/native/reply_queue": "server/durable/reply_queue.py",
     "server/native/script_run": "server/scripting/script_run.py",
     "server/native/tally": "server/durable/tally.py",
     "server/native/tracked_keys": "server/clients/tracked_keys.py",

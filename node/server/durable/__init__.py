@@ -1,7 +1,7 @@
 """Durable mode on a primary: a reply leaves only when enough replicas have the writes that it depends on.
 
 Start with durable_mode.py. confirmations.py sends markers and counts their acknowledgments, and
-held_replies.py keeps the output until then. Their parts for each turn are tally.py and reply_queue.py.
+held_replies.py keeps the output until then. tally.py is the hot path of the counting.
 outage_check.py keeps writes from starting without replicas.
 `shoal.cluster.durable.terms` decides which node leads.
 """

@@ -1,24 +1,70 @@
-"""Keeps clients' output until the marker that it depends on is confirmed.
+"""Holds replies in durable mode until enough replicas have the writes that they may depend on.
 
 A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
-write quorum has applied it.
+write quorum has applied it. `outgoing` lists the sessions whose output the event loop sends next.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
 
-from shoal.node.implementation import IS_COMPILED
-
-if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.server.native.reply_queue import ReplyQueue
-else:
-    from shoal.node.server.durable.reply_queue import ReplyQueue
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
 
-class HeldReplies(ReplyQueue):
-    """The replies that wait for a marker to be confirmed."""
+class HeldReplies:
+    """A queue of clients' output, ordered by the marker that it waits for.
+
+    Held output stays in `Session.out_bytes`, so the limits on unsent output apply to it.
+    """
+
+    def __init__(self, context: ServerContext) -> None:
+        self._context = context
+        self._keyspace = context.keyspace
+        self._outgoing = context.outgoing
+        self._queue: deque[tuple[int, Session, list[bytes]]] = deque()
+        """The sequence number that each piece of output waits for, in ascending order."""
+        self.clients = context.awaiting_confirmation
+        """The number of pieces that each client has in the queue."""
+
+    def sort(self, needed: int, confirmed: int) -> None:
+        """Leave in `outgoing` only what may be sent now. The marker `needed` covers all writes so far."""
+        if needed > confirmed or self.clients:
+            self.hold(needed)
+            self.release(confirmed)
+
+    def hold(self, sequence: int) -> None:
+        """Take the new output that depends on data, or that must follow such output."""
+        outgoing = self._outgoing
+        clients = self.clients
+        passing = []
+        for session in outgoing:
+            if session in clients or not (session.is_replica_link or session.skips_confirmation):
+                self._queue.append((sequence, session, session.out))
+                clients[session] = clients.get(session, 0) + 1
+                session.out = []
+            else:
+                passing.append(session)
+        outgoing[:] = passing
+
+    def release(self, confirmed: int) -> None:
+        """Return the output that waited for markers up to `confirmed`. Call `hold` first."""
+        queue = self._queue
+        clients = self.clients
+        now_ms = self._keyspace.steady_ms
+        while queue and queue[0][0] <= confirmed:
+            _, session, out = queue.popleft()
+            if not session.out:
+                self._outgoing.append(session)
+            session.out += out
+            session.last_seen_ms = now_ms  # it has not been idle
+            left = clients.pop(session) - 1
+            if left:
+                clients[session] = left
+            if session.closing:
+                self._context.closing.append(session)
+            elif session.pending or session.read_ahead or session.parser.has_more:  # `has_input`, inlined
+                self._context.run_later(session)  # it may have stopped because of its unsent output
 
     @property
     def held_bytes(self) -> int:
