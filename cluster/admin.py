@@ -182,9 +182,13 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     join.reset(context, hard=hard)
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
-    me.migrate_to = view.feigns_failure = view.refuses_psync = False
+    me.migrate_to = False
+    view.feigns_failure = False
+    view.refuses_psync = False
     if hard:
-        view.current_epoch = view.last_vote_epoch = me.config_epoch = 0
+        view.current_epoch = 0
+        view.last_vote_epoch = 0
+        me.config_epoch = 0
         view.rename(me, context.random_id())
         context.log(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
     context.changed()

@@ -74,18 +74,18 @@ class LoginTried:
 class ReplicationProgress(NamedTuple):
     """The state of replication. If it has changed, step this before the next tick or message.
 
-    `offset` counts the bytes that a primary has produced or a replica has applied. `primary_last_seen_ms` is
-    when this replica was last connected to its primary and synced, or None if never. `primary` is the node in
-    the last `FollowPrimary` that was performed; the machine may have chosen another since.
-
     This is a named tuple, because the server builds and compares one before every event.
     """
 
     offset: int
+    """The bytes that a primary has produced, or a replica has applied."""
     primary_link_up: bool = False
     primary_last_seen_ms: int | None = None
+    """When this replica was last connected to its primary and synced, or None if never."""
     primary: str | None = None
+    """The node in the last `FollowPrimary` that was performed. The machine may have chosen another since."""
     marker: Marker | None = None
+    """The last entry with which durable mode has numbered the writes in the replication stream."""
     may_take_over_early: bool = True
     """False if this replica is shutting down, or has discarded writes that it received."""
     persistence: Persistence = Persistence.MEMORY

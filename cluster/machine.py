@@ -200,6 +200,7 @@ class ClusterMachine:
 
     @property
     def is_forgotten(self) -> bool:
+        """Whether the self-managing cluster has removed this node, for example during a long absence."""
         return rejoin.is_forgotten(self._context)
 
     @property
@@ -214,6 +215,7 @@ class ClusterMachine:
 
     @property
     def layout_warning(self) -> str:
+        """The warning that draining a shard makes another evict keys, or an empty string."""
         return self._context.controller.warning
 
     def names_to_resolve(self, now_ms: int) -> set[str]:
@@ -230,7 +232,7 @@ class ClusterMachine:
         return None if self._context.view.feigns_failure else self._context.header()
 
     def report_of(self, node: Node) -> HealthReport | None:
-        """What a node of a single shard has said about itself, if anything."""
+        """A node's last health report, if any. Only in a single shard do healthy nodes keep sending them."""
         return reports.of(self._context, node)
 
     def is_broken(self, node: Node) -> bool:
@@ -275,7 +277,7 @@ class ClusterMachine:
 
     @property
     def reaches_fencing_quorum(self) -> bool:
-        """Whether a majority of the fencing table's acceptors answers."""
+        """Whether a majority of the nodes that store the fencing table answers."""
         return not fencing.why_no_majority(self.view)
 
     def awaits_successor(self, successor: Node) -> bool:
@@ -403,6 +405,7 @@ class ClusterMachine:
         self._emit_changes()
 
     def _emit_changes(self) -> None:
+        """Tell our replicas of this step's changes to open slots, and the server of those to the topology."""
         context = self._context
         open_slots.replicate(context)
         if context.topology_changed:

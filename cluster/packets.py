@@ -69,7 +69,7 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
 def _on_introduction(
     context: MachineContext, event: MessageReceived, message: Module, header: Header, link: Link
 ) -> None:
-    """Handle a message of discovery through `cluster-seeds`, or an invitation to replace a lost node.
+    """Handle a hello to a seed, a notice of a cluster's ID and layout, or an invitation to replace a node.
 
     The two nodes need not know each other, and this link need not be the sender's usual one.
     """
@@ -224,7 +224,8 @@ def _link_of(context: Context, link_id: int) -> Link:
     """Look up a link. An inbound link is registered with its first message."""
     link = context.view.links.get(link_id)
     if link is None:
-        link = context.view.links[link_id] = Link(link_id, None, context.now_ms, connected=True)
+        link = Link(link_id, None, context.now_ms, connected=True)
+        context.view.links[link_id] = link
     return link
 
 

@@ -33,23 +33,22 @@ class RoutingSettings(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The facts about a command that routing needs.
-
-    For EXEC, `keys` and `is_write` cover all queued commands. `asking` is the client's one-shot ASKING flag,
-    which RESTORE-ASKING implies. `readonly` is the session's READONLY flag. `is_queued` means that MULTI
-    will only queue the command. `may_span_slots` is for a single shard that serves non-cluster clients.
-    `home_slot` is set in a whole database, where it decides instead of the keys.
-    """
+    """The facts about a command that routing needs. For EXEC, they cover all queued commands."""
 
     keys: Sequence[bytes]
     is_write: bool = False
     is_migrate: bool = False
     is_shard_pubsub: bool = False
     asking: bool = False
+    """The client's one-shot ASKING flag, which RESTORE-ASKING implies."""
     readonly: bool = False
+    """The session's READONLY flag."""
     is_queued: bool = False
+    """Whether MULTI will only queue the command."""
     may_span_slots: bool = False
+    """Set in a single shard that serves non-cluster clients."""
     home_slot: int | None = None
+    """Set in a whole database, where it decides instead of the keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +223,7 @@ def _refusal_when_down(request: Request, settings: RoutingSettings) -> Refusal |
 
 
 def _replica_may_serve(request: Request, owner: Node, view: ClusterView) -> bool:
-    """Whether this replica may serve the request: a READONLY client's read of its primary's slots."""
+    """Whether this replica may serve its primary's slot: for a READONLY read, or for sharded Pub/Sub."""
     myself = view.myself
     return (
         (request.readonly or request.is_shard_pubsub)

@@ -63,6 +63,7 @@ class Ticker:
         return due
 
     def _random_ping_due_ms(self) -> int:
+        """Return when to ping a random node. In a large cluster, that spreads every member's last PONG."""
         if pong_times.are_used(self._context.view):
             # The times must spread within half of even a short node timeout.
             return self._last_random_ping_ms + quiescence.max_tick_interval_ms(self._context)

@@ -118,7 +118,10 @@ def decode_extensions(tail: bytes, count: int) -> Extensions:
 
 
 def _decode(tail: bytes, count: int) -> Extensions:
-    hostname = human_name = shard_id = zone = None
+    hostname = None
+    human_name = None
+    shard_id = None
+    zone = None
     forgotten: list[ForgottenNode] = []
     client_address = NO_CLIENT_ADDRESS
     for kind, body in _split(tail, count):

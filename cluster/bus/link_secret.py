@@ -41,7 +41,8 @@ class LinkSigner:
         self._expected_proof = _mac(secret, b"proof " + theirs + greetings)
         self._send_mac = hmac.new(_mac(secret, b"key " + ours + greetings), digestmod="sha256")
         self._receive_mac = hmac.new(_mac(secret, b"key " + theirs + greetings), digestmod="sha256")
-        self._frames_sent = self._frames_received = 0
+        self._frames_sent = 0
+        self._frames_received = 0
         self._buffer = bytearray()
 
     def accepts(self, proof: bytes) -> bool:

@@ -30,10 +30,9 @@ def restore(context: Context, state: TermState, persistence: Persistence, noted:
     """
     saved = context.view.saved_position
     positions = [each.position for each in (saved, noted) if each is not None]
-    is_vouched_for = (saved is not None and saved.persistence in (Persistence.SHUTDOWN, persistence)) or (
-        noted is not None and noted.shard == state.shard
-    )
-    if is_vouched_for and state.position >= max(positions):
+    saved_applies = saved is not None and saved.persistence in (Persistence.SHUTDOWN, persistence)
+    note_applies = noted is not None and noted.shard == state.shard
+    if (saved_applies or note_applies) and state.position >= max(positions):
         state.complete_at = state.position
         state.awaits_leader = True
         context.log(Level.NOTICE, "Durable mode: the files have every write that this node has confirmed.")

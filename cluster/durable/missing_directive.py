@@ -38,12 +38,14 @@ def begin_if_durable(context: Context, sender: Node, status: TermStatus) -> None
     primary = context.myself.primary
     if primary is None or status.shard != context.myself.shard_id or not status.has_directive:
         return
-    if sender is primary or (primary.is_failing and status.position[0] != NO_TERM):
+    has_durable_writes = status.position[0] != NO_TERM
+    if sender is primary or (primary.is_failing and has_durable_writes):
         context.log(Level.WARNING, f"This node cannot take over: {LACKS_DIRECTIVE}.")
         begin(context)
 
 
 def has_durable_primary(context: Context, state: TermState) -> bool:
+    """Whether our primary is up and in durable mode, so that we stay in it without the directive."""
     primary = context.myself.primary
     return primary is not None and not primary.is_failing and primary.id in state.statuses
 
@@ -94,5 +96,14 @@ def leave(context: Context) -> None:
 def report_mode_off(context: Context, node: Node) -> None:
     """Tell `node` that this one is not in durable mode."""
     nodes = frozenset([context.myself.id])
-    status = TermStatus(NO_SHARD, NO_TERM, NO_POSITION, nodes, False, False, False, has_directive=False)
+    status = TermStatus(
+        NO_SHARD,
+        NO_TERM,
+        NO_POSITION,
+        nodes,
+        is_complete=False,
+        wants_to_lead=False,
+        is_leading=False,
+        has_directive=False,
+    )
     exchange.send_status(context, node, MODULE_ID, status, every_ms=0)

@@ -53,7 +53,8 @@ def _is_fenced(context: Context, state: TermState) -> bool:
 def possible_holders(context: Context, state: TermState) -> frozenset[str]:
     """Return the IDs of all nodes that may hold a confirmed write.
 
-    The fencing table may name members that we have yet to meet. A primary of Shoal 0.3 does not update them.
+    The fencing table may name members that we have yet to meet. Those count only if it is in force or ahead
+    of us, because a primary of Shoal 0.3 does not update it.
     """
     view = context.view
     nodes = shard_nodes.nodes_in_shard(context.view, state)
@@ -90,7 +91,8 @@ def doubts_files(context: Context, state: TermState) -> bool:
     members = state.marker.ids if state.marker is not None else others
     heard = others & state.statuses.keys()
     is_enough = len(heard) >= min(context.settings.durable_replicas, len(others & members))
-    return not (is_enough and connected & members <= heard) or _must_yield(context, state)
+    has_heard_all_connected = connected & members <= heard
+    return not (is_enough and has_heard_all_connected) or _must_yield(context, state)
 
 
 def _must_yield(context: Context, state: TermState) -> bool:

@@ -60,9 +60,10 @@ def is_term_agreed(context: SlotContext, state: TermState) -> bool:
 
 
 def drop_stale_members(context: SlotContext) -> None:
-    """Remove obsolete members from the fencing table.
+    """Remove obsolete members from the fencing table. Runs periodically.
 
-    No shard must wait for us once we have left it, nor for the members from before the mode was off.
+    A fenced node needs an answer from each listed member before it leads. No shard must wait for us once we
+    have left it, nor for the members from before durable mode was turned off.
     """
     me = context.myself
     view = context.view

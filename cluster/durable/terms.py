@@ -63,9 +63,10 @@ def apply_setting(context: Context) -> None:
 def record_marker(
     context: Context, marker: Marker | None, persistence: Persistence, noted: Marker | None
 ) -> None:
-    """Record the dataset's last marker, and how it is persisted.
+    """Record the dataset's last marker, and how it is persisted. Runs when replication has progressed.
 
-    A full sync can move the dataset backwards. It is then incomplete until it has caught up again.
+    A full sync can move the dataset backwards. We then lack writes that we have confirmed, and are not
+    complete until we have caught up. The first call decides whether the loaded files have all of them.
     """
     context.marker = marker
     state = context.durable_state
@@ -102,7 +103,11 @@ def receive(context: SlotContext, sender: Node, message: Module) -> None:
 
 
 def _record_status(context: SlotContext, state: TermState, sender: Node, status: TermStatus) -> None:
-    """Store a status from our shard, and promise the sender's term if it may lead."""
+    """Store a status from our shard, and promise the sender's term if it may lead.
+
+    The leader has every confirmed write. So its position tells a node that may have lost some, for example
+    in a restart, how far it must catch up to count for a takeover quorum again (`complete_at`).
+    """
     state.statuses[sender.id] = status
     state.have_left.discard(sender.id)
     state.quiet.pop(sender.id, None)
@@ -114,7 +119,8 @@ def _record_status(context: SlotContext, state: TermState, sender: Node, status:
         if state.complete_at is None:
             state.complete_at = max(status.position, (status.promised, 0))
         me = context.myself
-        state.awaits_leader &= me.is_primary
+        if not me.is_primary:
+            state.awaits_leader = False
         if me.is_primary and not me.slot_count and sender.is_primary:
             own_role.become_replica(context, sender)  # no loss of slots shows that we were replaced
 
@@ -132,34 +138,42 @@ def advance(context: SlotContext, state: TermState) -> None:
         missing_directive.leave(context)
         return
     if me.shard_id != state.shard:
-        persistence = state.persistence
-        state = TermState(me.shard_id, state.dataset_marker)
-        context.durable_state = state
-        context.view.promised_term = NO_TERM
-        state.persistence = persistence
+        state = _enter_new_shard(context, state)
     if context.topology_changed or not state.nodes:
         shard_nodes.update(context, state)
     if state.marker is None:
         has_synced = context.has_shard_data and context.primary_last_seen_ms is not None
         state.has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
-    _promise(context, state, state.position[0])
+    term_of_data, _ = state.position
+    _promise(context, state, term_of_data)
     if me.is_primary and state.has_directive:
         state.is_candidate = False
         has_won = _win_term(context, state)
         if state.force_at_ms:
             _continue_takeover(context, state, has_won)
     elif me.is_replica and not state.is_candidate:
-        state.proposed = state.won = None
+        state.proposed = None
+        state.won = None
         state.waiting_since_ms = 0
         state.force_at_ms = 0
         state.obstacle = ""
     assert state.won in (None, context.view.promised_term), "a later promise ends the term that we hold"
     state.leading = state.won if me.is_primary and not takeover_quorum.doubts_files(context, state) else None
-    state.awaits_leader &= state.leading is None
+    if state.leading is not None:
+        state.awaits_leader = False
     if context.view.is_self_managing and term_fencing.needs_entry(context, state):
         term_fencing.update_entry(context, state)
     completeness.save(context, state)
     _announce(context, state)
+
+
+def _enter_new_shard(context: Context, former: TermState) -> TermState:
+    """Start afresh after a change of shards. Each shard has its own terms, so our promise is void."""
+    state = TermState(context.myself.shard_id, former.dataset_marker)
+    state.persistence = former.persistence
+    context.durable_state = state
+    context.view.promised_term = NO_TERM
+    return state
 
 
 # Elections
@@ -214,19 +228,17 @@ def _continue_takeover(context: Context, state: TermState, has_won: bool) -> Non
     reachable = {node for node in state.nodes - {me} if shard_nodes.is_reachable(context.view, node)}
     heard = reachable & state.answered
     if not has_won:
-        is_early = heard != reachable and context.now_ms < state.force_at_ms
-        if (
-            is_early
-            or heard.intersection(state.nodes_ahead)
-            or takeover_quorum.is_reached(context, state, heard)
-        ):
+        may_yet_answer = heard != reachable and context.now_ms < state.force_at_ms
+        is_behind = bool(heard.intersection(state.nodes_ahead))
+        if may_yet_answer or is_behind or takeover_quorum.is_reached(context, state, heard):
             return
         _propose(context, state)
         state.won = state.proposed
         state.complete_at = state.position
         context.log(Level.WARNING, "Durable mode: taking over without a quorum. Writes may be lost.")
     members = state.marker.members if state.marker is not None else ()
-    if not (has_won and all(each.is_write_quorum({me, *heard}, state.nodes) for each in members)):
+    can_confirm_writes = all(each.is_write_quorum({me, *heard}, state.nodes) for each in members)
+    if not (has_won and can_confirm_writes):
         state.forced = state.won
     state.force_at_ms = 0
 
@@ -247,16 +259,15 @@ def _win_term(context: SlotContext, state: TermState) -> bool:
             state.waiting_since_ms = context.now_ms
             state.answered.clear()
         if state.proposed != greatest:
-            if _must_wait(context, state, greatest) or not takeover_quorum.is_reached(
-                context, state, state.answered
-            ):
+            if _must_wait(context, state, greatest):
+                return False
+            if not takeover_quorum.is_reached(context, state, state.answered):
                 return False
             _propose(context, state)
         promised = {node for node, status in state.statuses.items() if status.promised == state.proposed}
-        if not (
-            term_fencing.is_term_agreed(context, state)
-            and takeover_quorum.is_reached(context, state, promised)
-        ):
+        if not term_fencing.is_term_agreed(context, state):
+            return False
+        if not takeover_quorum.is_reached(context, state, promised):
             return False
         state.won = state.proposed
         state.complete_at = state.position
@@ -313,7 +324,8 @@ def _promise(context: Context, state: TermState, term: Term) -> None:
     if term > context.view.promised_term:
         context.view.promised_term = term
         context.persist(fsync=True)
-        state.won = state.leading = None
+        state.won = None
+        state.leading = None
 
 
 # Sending
@@ -327,8 +339,8 @@ def _announce(context: Context, state: TermState) -> None:
     alone does not count as a change.
     """
     lacks_primary_link = context.myself.is_replica and not context.primary_link_up
-    is_asking = bool(state.waiting_since_ms) or state.complete_at is None or lacks_primary_link
-    is_asking |= state.awaits_leader
+    needs_leader = state.complete_at is None or state.awaits_leader or lacks_primary_link
+    is_asking = bool(state.waiting_since_ms) or needs_leader
     status = _status(context, state)
     kind = QUESTION if is_asking or not state.has_directive else REPORT
     change_key = status._replace(position=NO_POSITION), state.waiting_since_ms

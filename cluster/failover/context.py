@@ -25,6 +25,7 @@ class FeignedFailure:
     newer: dict[str, tuple[int, int]] = field(default_factory=dict)
     """If our files are only old: for each replica that is ahead of them, its data's config epoch and time."""
     has_warned: bool = False
+    """Whether the log has asked an operator to step in."""
 
 
 @dataclass(slots=True)
@@ -38,6 +39,7 @@ class Resignation:
     disk_tests: int = 0
     """How often it has saved nodes.conf to prepare the next attempt."""
     asked: set[str] = field(default_factory=set)
+    """The IDs of the replicas that it has tried. The next attempt prefers another."""
     logged: str = ""
     """The last reason for staying that is in the log."""
 
@@ -50,8 +52,9 @@ class FailoverContext(SlotContext):
         self.feigned_failure = FeignedFailure()
         self.resignation: Resignation | None = None
         self.why_not_serving = ""
+        """The fault that would stop writes while this node is a primary, from the last `HealthChanged`."""
         self.has_no_linked_replica = False
-        """This and `why_not_serving` are from the last `HealthChanged`."""
+        """Whether this primary is cut off, and no replica has a replication link to it."""
         self.awaits_first_replica = False
         """Whether this node was a replica, and has not had an in-sync replica of its own since."""
         self.announced_offset = 0

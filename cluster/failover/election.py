@@ -326,7 +326,8 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     replica win the same epoch: in a manual failover the old primary votes too, so there are enough votes for
     two winners.
     """
-    epoch = context.view.last_vote_epoch = epochs.next_epoch(context)
+    epoch = epochs.next_epoch(context)
+    context.view.last_vote_epoch = epoch
     election = context.election
     wait_ms = REPEAT_DELAY_MS << len(election.votes)
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
@@ -343,7 +344,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.needs_check = not is_forced and data_age.needs_check(context)
     flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
     if not election.needs_check:
-        flags |= MessageFlag.RECENT
+        flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves
     context.broadcast(FailoverAuthRequest(context.header(flags)))
 
 
@@ -365,6 +366,7 @@ def _won_epoch(context: Context, primary: Node) -> int:
 
 
 def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
+    """Take the epoch in which a majority has voted for us as our config epoch, and replace the primary."""
     assert epoch <= context.view.last_vote_epoch, "a winner cannot vote for another node in its epoch"
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
@@ -374,7 +376,7 @@ def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
 
 
 def take_over(context: FailoverContext, primary: Node) -> None:
-    """Replace our primary without votes."""
+    """Replace our primary without votes, for CLUSTER FAILOVER TAKEOVER or a disaster recovery."""
     epochs.set_own(context, epochs.next_epoch(context))
     terms.begin_takeover(context)
     replace_primary(context, primary)

@@ -24,7 +24,7 @@ It need not wait if its AOF shows that the keys were deleted.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
-know the primary's address, so it also sends them *probes*, which are PINGs under a random ID.
+know the primary's address, so it also sends them probes, which are PINGs under a random ID.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> 
 def _start_feigning(context: FailoverContext, reason: str) -> None:
     """Close all links, and stop answering pings and PSYNC."""
     links.close_all(context)
-    context.view.feigns_failure = context.view.refuses_psync = True
+    context.view.feigns_failure = True
+    context.view.refuses_psync = True
     context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
     text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
     context.log(Level.WARNING, text)
@@ -122,7 +123,8 @@ def _continue_feigning(context: FailoverContext) -> None:
         _stop_feigning(context)
     elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
         _stop_feigning(context)
-        context.view.refuses_psync = context.awaits_majority = True
+        context.view.refuses_psync = True
+        context.awaits_majority = True
         context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
     elif context.feigned_failure.newer and not is_overdue:
         _name_successor(context)
@@ -146,6 +148,7 @@ def _replicas_with_data(context: FailoverContext) -> list[Node]:
 
 
 def _could_serve(context: Context) -> bool:
+    """Whether we have been in contact with a majority for long enough to have heard of any failover."""
     return not context.awaits_majority and context.now_ms >= cluster_state.writable_at_ms(context)
 
 
@@ -170,17 +173,20 @@ def _declare_own_failure(context: FailoverContext) -> None:
 def _name_successor(context: FailoverContext) -> None:
     """Ask the replica with the latest stamp to take over, once all have had time to show theirs.
 
-    Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps.
+    Replicas rank each other by offsets, which a restart makes vague. Only we have seen their stamps, so the
+    ranking of successors.py does not apply.
     """
     state = context.feigned_failure
     me = context.myself
     ahead = [node for node in me.replicas if node.id in state.newer]
     wait_ms = min(STAMPS_MS, context.settings.node_timeout_ms // 2)  # or the usual election comes first
-    if not ahead or (ahead != me.replicas and context.now_ms < state.since_ms + wait_ms):
+    awaits_stamps = ahead != me.replicas and context.now_ms < state.since_ms + wait_ms
+    if not ahead or awaits_stamps:
         return
     best = max(ahead, key=lambda node: (state.newer[node.id], node.replication_offset))
     link = context.view.links.get(best.inbound_link)
-    if link is not None and not state.declared_on & context.view.links.keys():
+    has_asked = bool(state.declared_on & context.view.links.keys())
+    if link is not None and not has_asked:
         state.declared_on = frozenset([link.id])
         request = reports.message_about(context, MessageKind.TAKE_OVER, me)
         for message in (Fail(context.header(), me.id), request):

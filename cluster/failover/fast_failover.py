@@ -65,7 +65,8 @@ def advance(context: FailoverContext) -> None:
     for node in _shard_of(context.myself):
         if _has_exited(context, node):
             suspect_if_exited(context, node)
-            if node.is_in_restart_grace and node.pfail and (node.is_replica or _can_replace(context, node)):
+            is_suspected_early = node.is_in_restart_grace and node.pfail
+            if is_suspected_early and (node.is_replica or _can_replace(context, node)):
                 failure_detection.fail_if_quorum(context, node)
         elif node.is_in_restart_grace and not _may_skip_timeout(context, node):
             failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica

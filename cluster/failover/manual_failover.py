@@ -58,6 +58,7 @@ def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
     """Start the manual failover that another node asks for, unless that could lose writes.
 
     A forced one needs durable mode, or a primary that has declared itself failed after losing its data.
+    One that is under way may also be forced, if its paused primary is cut off and we have all its writes.
     """
     if context.myself.primary is None:
         return

@@ -37,6 +37,20 @@ def update(context: FailoverContext, event: ReplicationProgress) -> None:
     context.offset = event.offset if context.has_shard_data else 0
     # The link may have come up and broken again since the last report.
     has_input = event.primary_last_seen_ms not in (None, context.primary_last_seen_ms)
+    _update_link(context, event, had_copy=had_copy, has_input=has_input)
+    context.may_take_over_early = event.may_take_over_early
+    context.myself.replication_offset = context.offset
+    if has_input or has_advanced:
+        data_age.check_caught_up(context)
+    data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
+    election.update_rank(context)
+    manual_failover.on_progress(context)
+
+
+def _update_link(
+    context: FailoverContext, event: ReplicationProgress, *, had_copy: bool, has_input: bool
+) -> None:
+    """Note when the link to our primary has broken, carried data or come up."""
     if (context.primary_link_up or has_input) and not event.primary_link_up:
         context.primary_link_lost_ms = context.now_ms
         context.primary_link_lost_offset = context.offset
@@ -48,11 +62,4 @@ def update(context: FailoverContext, event: ReplicationProgress) -> None:
         # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
         context.announcement.is_pending = True
     context.primary_link_up = event.primary_link_up
-    context.may_take_over_early = event.may_take_over_early
     context.primary_last_seen_ms = event.primary_last_seen_ms
-    context.myself.replication_offset = context.offset
-    if has_input or has_advanced:
-        data_age.check_caught_up(context)
-    data_age.record_files(context, are_current=event.has_current_files, is_snapshot=not event.has_aof)
-    election.update_rank(context)
-    manual_failover.on_progress(context)

@@ -39,6 +39,7 @@ DISK_TESTS = 3
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:
+    """Store the server's judgment of this node, which the next tick acts on and reports."""
     context.health = event.health
     context.why_not_serving = event.why_not_serving
     context.has_no_linked_replica = event.has_no_linked_replica
@@ -53,7 +54,8 @@ def advance(context: FailoverContext) -> None:
         context.resignation = None
         return
     if (state := context.resignation) is None:
-        state = context.resignation = Resignation(context.now_ms, context.offset)
+        state = Resignation(context.now_ms, context.offset)
+        context.resignation = state
     if context.manual.offset_is_final:
         _force_unlinked_successor(context, state)
     due_ms = max(state.since_ms + context.settings.node_timeout_ms, state.next_attempt_ms)
@@ -98,7 +100,7 @@ def _unlinked_successors(context: FailoverContext) -> list[Node]:
 
 
 def _depends_on_our_saves(context: FailoverContext, state: Resignation, able: list[Node]) -> bool:
-    """Whether a durable handover needs this node's own vote or promise.
+    """Whether a durable handover needs this node to save its vote, or its promise of the new term.
 
     In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf.
     """

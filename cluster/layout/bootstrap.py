@@ -153,6 +153,7 @@ def _obstacles(context: LayoutContext, candidates: Candidates, expected: Collect
 
 
 def _unsuitable_candidates(candidates: Candidates, layout: Layout | None) -> Iterator[str]:
+    """Report the nodes that are not empty, want another layout, or may not see all candidates."""
     for endpoint, hello in candidates.values():
         node = f"the node at {endpoint.ip} port {endpoint.port}"
         if hello.phase is not Phase.EMPTY:
@@ -166,6 +167,7 @@ def _unsuitable_candidates(candidates: Candidates, layout: Layout | None) -> Ite
 
 
 def _unreachable_addresses(context: LayoutContext, expected: Collection[Seed]) -> Iterator[str]:
+    """Report the addresses that do not answer. A member of an existing cluster may have one."""
     for address in sorted(expected):
         connection = context.discovery.connections.get(address)
         if connection is None or connection.peer is None:

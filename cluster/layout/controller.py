@@ -144,6 +144,7 @@ def _store_plan(context: LayoutContext, plan: LayoutPlan) -> None:
 
 
 def _report_lasting_obstacle(context: LayoutContext) -> None:
+    """Log once why the layout waits, if that reason has lasted `REPORT_AFTER_MS`."""
     state = context.controller
     if state.plan.obstacle and 0 < state.obstacle_due_ms <= context.now_ms:
         state.obstacle_due_ms = 0

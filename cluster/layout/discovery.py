@@ -67,6 +67,7 @@ def why_excluded(context: LayoutContext) -> str:
 
 
 def own_hello(context: LayoutContext) -> Hello:
+    """Describe this node for a request or a reply. An empty one also says where it expects candidates."""
     own_phase = phase(context)
     shares_addresses = own_phase is Phase.EMPTY and not unresolved(context)
     return Hello(
@@ -212,6 +213,7 @@ def poll(context: LayoutContext, wanted: AbstractSet[Seed]) -> None:
 
 
 def _send_request(context: LayoutContext, link: Link, address: Seed, hello: Hello) -> None:
+    """Send our hello, with the address and the names by which we reach the peer (see `learn_own_names`)."""
     names = [name for name, ips in context.discovery.resolved.items() if ips == (address.host,)]
     payload = hello._replace(dialed=(address.host, *names)).encode()
     context.send(link, Module(context.header(), MODULE_ID, REQUEST, payload))

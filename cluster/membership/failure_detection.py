@@ -197,7 +197,8 @@ def receive_pong(context: Context, node: Node) -> None:
     node.pong_received_ms = context.now_ms
     if node.refused_ms:
         node.returned_ms = context.now_ms
-    node.ping_sent_ms = node.refused_ms = 0
+    node.ping_sent_ms = 0
+    node.refused_ms = 0
     node.has_declared_own_failure = False
     for replica in node.replicas:
         replica.has_lost_primary = False

@@ -39,7 +39,10 @@ _NO_EXTENSIONS = Extensions()
 
 
 def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Ping:
-    """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node."""
+    """Build a PING, PONG or MEET. `receiver` is None in a reply to an unknown node.
+
+    In a large cluster, Shoal adds the time of every member's last PONG, which saves pings.
+    """
     return Ping(
         kind,
         context.header(_handoff_flags(context, receiver)),
@@ -85,9 +88,9 @@ def _handoff_flags(context: Context, receiver: Node | None) -> MessageFlag:
 
 
 def _export_flag(context: Context, receiver: Node | None, target: Node | None) -> MessageFlag:
-    """Return whether we confirm to the receiver that our handoff is open, or are in doubt.
+    """Return EXPORTING if we can confirm to the receiver that our handoff is open, or else EXPORT_IN_DOUBT.
 
-    Our handoff may be for a later handoff with the receiver's successor, or be outdated itself.
+    Our handoff may be a later one with the receiver's successor, or we may have been replaced ourselves.
     """
     if receiver is None or target is None or receiver.config_epoch < target.config_epoch:
         return MessageFlag.EXPORT_IN_DOUBT

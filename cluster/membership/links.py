@@ -62,7 +62,8 @@ def connect(context: Context, node: Node) -> None:
 def dial(context: Context, node_id: str, ip: str, bus_port: int) -> Link:
     """Open an outbound link that belongs to no node yet."""
     context.last_link += 1
-    link = context.view.links[context.last_link] = Link(context.last_link, None, context.now_ms)
+    link = Link(context.last_link, None, context.now_ms)
+    context.view.links[context.last_link] = link
     context.emit(Connect(link.id, node_id, ip, bus_port))
     return link
 
@@ -231,7 +232,8 @@ def complete_handshake(context: Context, node: Node, header: Header) -> bool:
         return False
     context.view.rename(node, header.sender)
     learn_ports(context, node, port, node.bus_port, header.secondary_port)
-    node.handshake = node.meet = False
+    node.handshake = False
+    node.meet = False
     node.is_primary = header.replica_of is None
     node.is_replica = not node.is_primary
     node.data_received_ms = context.now_ms
@@ -256,7 +258,9 @@ def clear_address(context: Context, node: Node, occupant: str) -> None:
     node.noaddr = True
     node.ip = ""
     if not context.settings.resolve_hostnames:  # otherwise we need the ports when we find it by name
-        node.tcp_port = node.tls_port = node.bus_port = 0
+        node.tcp_port = 0
+        node.tls_port = 0
+        node.bus_port = 0
     close(context, node)
     context.persist()
 
@@ -351,7 +355,8 @@ def learn_own_ip(context: Context, local_ip: str, *, is_meet: bool = False) -> N
     if context.has_seen_own_ip and me.ip and not (is_meet or is_better):
         return
     context.has_seen_own_ip = True
-    if (context.announced_ip and is_address(context.announced_ip)) or not local_ip or me.ip == local_ip:
+    announces_ip = context.announced_ip and is_address(context.announced_ip)
+    if announces_ip or not local_ip or me.ip == local_ip:
         return
     me.ip = local_ip
     context.log(Level.NOTICE, f"IP address for this node updated to {local_ip}")

@@ -28,7 +28,10 @@ def on_connected(context: Context, link_id: int) -> None:
 
 
 def send_ping(context: Context, node: Node, kind: MessageType = MessageType.PING) -> None:
-    """Send a PING, PONG or MEET on our link to `node`. A pending ping keeps its timestamp."""
+    """Send a PING, PONG or MEET on our link to `node`. A pending ping keeps its timestamp.
+
+    A primary that feigns failure must show no sign of life. It sends only probes: PINGs under a random ID.
+    """
     if node.link is None or not node.link.connected:
         return
     if context.view.feigns_failure:
@@ -50,7 +53,8 @@ def broadcast_pong(context: Context) -> None:
     """
     announcement = context.announcement
     has_new_members = announcement.has_new_members
-    announcement.is_pending = announcement.has_new_members = False
+    announcement.is_pending = False
+    announcement.has_new_members = False
     announcement.sent_ms = context.now_ms
     if context.view.feigns_failure:
         return

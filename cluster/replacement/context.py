@@ -22,10 +22,13 @@ class Vacancy:
     heard_ms: int = 0
     """The time of the last answer on `link`, or else of its creation."""
     sent_ms: int = 0
+    """When we last sent the invitation."""
     occupant: str = ""
+    """The ID of the node that has last answered there."""
     removed: str = ""
     """The last occupant that an operator has forgotten."""
     logged: str = ""
+    """The last refusal in the log."""
 
 
 @dataclass(slots=True)

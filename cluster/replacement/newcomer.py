@@ -52,9 +52,8 @@ def receive_invitation(
         if not reason and invitation.membership is Membership.STRANGER:
             reason = _log_in_or_join(context, invitation, header, header.ip or peer_ip)
         elif not reason and (me.is_witness or me.shard_id == invitation.shard):
-            _save_replaced_ids(
-                context, invitation
-            )  # an operator may have been quicker, and has chosen the role
+            # An operator may have been quicker, and has chosen the role.
+            _save_replaced_ids(context, invitation)
         if reason and reason != context.newcomer.obstacle:
             context.log(Level.WARNING, f"This node cannot replace {_names(invitation.lost)}: {reason}.")
         context.newcomer.obstacle = reason
@@ -202,13 +201,15 @@ def _is_unresponsive(node: Node) -> bool:
 
 
 def _may_forget(context: Context, node: Node) -> bool:
+    """Whether a replaced node is still down, and no failover has yet to take its place."""
     return node.is_failing and not node.slot_count and node is not context.myself.primary
 
 
 def _is_ready(context: Context) -> bool:
     """Whether we have the data, and can have the vote. With fewer than three voters, only primaries vote."""
     me = context.myself
-    if not (me.is_witness or me.owns_slots or (context.has_shard_data and context.primary_link_up)):
+    is_synced = context.has_shard_data and context.primary_link_up
+    if not (me.is_witness or me.owns_slots or is_synced):
         return False
     owners = [node for node in context.view.nodes.values() if node.owns_slots and not node.is_failing]
     knows_our_status = (node.is_myself or node.voter_status for node in owners)

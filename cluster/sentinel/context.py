@@ -19,7 +19,9 @@ class FailoverIntent:
     primary: str
     until_ms: int
     is_fulfilled: bool = False
+    """Whether another node has replaced `primary`."""
     was_asked_here: bool = False
+    """Whether this node has had its copy of the request. A further one asks for another failover."""
     next_choice_ms: int = 0
     """On the primary: until then, the replica that it has asked may still begin."""
 
@@ -30,8 +32,11 @@ class FailoverRequest:
 
     primary: Node
     until_ms: int
+    """The deadline for the health reports, and then for the failover."""
     answered: set[str] = field(default_factory=set)
+    """The IDs of the nodes that have sent a fresh report."""
     has_chosen: bool = False
+    """Whether we have picked the successor."""
 
 
 @dataclass(slots=True)

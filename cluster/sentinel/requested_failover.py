@@ -68,9 +68,14 @@ def _record_intent(context: SentinelContext, primary: str) -> FailoverIntent:
     return state.intent
 
 
+def _current_primary(context: Context) -> Node | None:
+    """Return the primary of the single shard, which owns all slots."""
+    return context.view.slot_owner[0]
+
+
 def _is_back(context: Context, intent: FailoverIntent) -> bool:
     """Whether the primary that was replaced has its slots again."""
-    owner = context.view.slot_owner[0]
+    owner = _current_primary(context)
     return intent.is_fulfilled and owner is not None and owner.id == intent.primary
 
 
@@ -89,7 +94,7 @@ def receive_question(context: SentinelContext, sender: Node, primary: Node) -> N
 def advance(context: SentinelContext) -> None:
     """Expire the intent, and continue or answer our pending request. Runs after every event."""
     state = context.sentinel
-    owner = context.view.slot_owner[0]
+    owner = _current_primary(context)
     if (intent := state.intent) is not None:
         if not intent.is_fulfilled and owner is not None and owner.id != intent.primary:
             intent.is_fulfilled = True
@@ -143,7 +148,10 @@ def _choose_when_answered(context: SentinelContext, request: FailoverRequest) ->
 
 
 def _choose(context: Context, primary: Node, present: list[Node]) -> Node | str:
-    """The best replica, or the error for the client."""
+    """Return the best replica, or the error for the client.
+
+    Without the primary, only a replica in durable mode will do. Its report then lists the shard's `members`.
+    """
     if missing := successors.why_no_quorum(context, present):
         return f"NOQUORUM {missing}"
     replicas = [node for node in primary.replicas if node in present and not node.nofailover]

@@ -103,6 +103,7 @@ def _drop(context: SlotContext, name: str) -> None:
 
 
 def drop_all(context: SlotContext) -> None:
+    """Delete all handoffs, when this node leaves its shard or copies its primary's."""
     for name in list(context.view.handoffs):
         _drop(context, name)
 
@@ -127,7 +128,8 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
             continue  # a source that has given away its last slots joins the target's shard
         disputed = handoff.slots & contested & own_shard(view).slots
         if handoff.stage in PAUSED_ON_SOURCE:
-            won = won | disputed if config_epoch > handoff.epoch else won & ~disputed
+            follows_grant = config_epoch > handoff.epoch
+            won = won | disputed if follows_grant else won & ~disputed
         elif handoff.stage is Stage.ACCEPTED and not cluster_state.may_be_replaced(context, context.now_ms):
             won &= ~disputed
     return won
@@ -329,7 +331,8 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
             return False
         if handoff.is_export and node is peer and outdated_handoffs.needs_confirmation(view, header):
             return False
-        return bitmap_to_bits(header.slots) & moved == (moved if node in target else 0)
+        expected = moved if node in target else 0
+        return bitmap_to_bits(header.slots) & moved == expected
 
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
 

@@ -36,7 +36,8 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
         and message.header.replica_of
         and message.extensions.shard_id in (sender.shard_id, None)
     )
-    if not (sender.owns_slots and (sender.replicas or may_resume) and _is_impossible(view, sender, message)):
+    can_be_repaired = sender.owns_slots and (sender.replicas or may_resume)
+    if not (can_be_repaired and _is_impossible(view, sender, message)):
         sender.doubted_epoch = 0
         sender.has_old_files = False
         return False

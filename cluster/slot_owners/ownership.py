@@ -93,7 +93,8 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
     is_newer_inbound_link = link.id < owner.claimed_on < 0  # their IDs count down
     if not owner.claimed_ms or link.id == owner.claimed_on or is_newer_inbound_link:
         return False
-    if link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings:
+    answers_later_ping = link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings
+    if answers_later_ping:
         return False
     # With two pings under way, a new ping for each reply would leave every reply in doubt.
     if not owner.ping_sent_ms and owner.link is not None and owner.link.pongs >= owner.link.pings:
@@ -188,11 +189,13 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
         is_importing = handoffs.slots_in_stages(context.view, Stage.ARRIVING, Stage.ACCEPTED)
         if is_importing or open_slots.holds_keys_of_others(context, not_copied):
             return
-        if lost != not_copied and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
+        was_handed_off = lost != not_copied
+        if was_handed_off and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
             return
         # With a layout, the nodes of a drained shard stay empty, as spares.
         may_migrate = context.settings.allow_replica_migration and not context.settings.runs_layout_controller
-        may_change_shard = may_migrate or lost == claimant.slot_bits
+        has_only_our_slots = lost == claimant.slot_bits  # as after a failover, if shard IDs are unknown
+        may_change_shard = may_migrate or has_only_our_slots
         if shard_primary.slot_count or not may_change_shard:
             return
     own_role.follow_new_owner(context, successor or claimant)
@@ -206,7 +209,9 @@ def _is_bootstrap_claim(context: Context, won: int) -> bool:
     need n² fsyncs of n lines each.
     """
     assigned = context.view.assigned_bits
-    return context.settings.require_full_coverage and not won & assigned and won | assigned != ALL_SLOTS
+    had_no_owner = not won & assigned
+    leaves_gaps = won | assigned != ALL_SLOTS
+    return context.settings.require_full_coverage and had_no_owner and leaves_gaps
 
 
 def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
@@ -322,7 +327,7 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
         context.persist()
     if primary is not None and primary is not sender and sender.primary is not primary:
         context.view.make_replica(sender, primary)
-        # If we have missed that the primary changed shards, the marks that name its old one must stay.
+        # If we have missed that the primary changed shards, slots stay open towards its old one.
         is_shard_current = shard_id in (None, primary.shard_id) or primary.has_made_up_shard
         if primary.is_primary and is_shard_current:
             open_slots.follow_failover(context, primary)

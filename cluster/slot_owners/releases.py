@@ -24,7 +24,8 @@ from shoal.cluster.state.view import Release
 def begin(context: Context, slot: int, target: Node) -> None:
     """Start to release a slot, by asking the target for its claim."""
     assert context.view.migrating.get(slot) is target, "ASK must lead clients to the target meanwhile"
-    release = context.view.releases[slot] = Release(target, context.now_ms + handshake_timeout_ms(context))
+    release = Release(target, context.now_ms + handshake_timeout_ms(context))
+    context.view.releases[slot] = release
     _ping_target(context, release)
 
 

@@ -68,25 +68,28 @@ class AdminError(Exception):
 
 @dataclass(slots=True)
 class Election:
-    """A replica's attempt to replace its primary. `started_ms` is 0 if there is none.
-
-    `jitter_ms` is drawn once, and the rest of the delay is recomputed during the wait. Once `requested` is
-    true, `votes` has the voters of each epoch in which we asked, and `epoch` is the last of those epochs.
-    """
+    """A replica's attempt to replace its primary."""
 
     started_ms: int = 0
+    """0 if there is no attempt."""
     jitter_ms: int = 0
+    """The random part of the delay. It is drawn once, and the rest is recomputed during the wait."""
     turn_ms: int = 0
     """When our shard's turn comes or came, as of the last step. The delay for `rank` starts then."""
     rank: int = 0
+    """How many replicas of our shard go before us."""
     requested_ms: int = 0
+    """When we first requested votes, or 0 during the delay."""
     epoch: int = 0
+    """The last epoch in which we have asked."""
     votes: dict[int, set[str]] = field(default_factory=dict)
+    """For each epoch in which we have asked, the IDs of the voters that have granted their vote."""
     rival_epoch: int = 0
     """The greatest epoch in which another replica has requested votes."""
     rival_ms: int = 0
     """When another replica last requested votes."""
     repeat_at_ms: int = 0
+    """The earliest time to ask again in another epoch."""
     claim: tuple[int, int] = (0, 0)
     """The config epoch and the slots in our last request."""
     needs_check: bool = False
@@ -99,13 +102,18 @@ class Election:
 
 @dataclass(slots=True)
 class ManualFailover:
-    """A CLUSTER FAILOVER in progress. On the primary `replica` is set, on the replica it is None."""
+    """A CLUSTER FAILOVER in progress, on either side."""
 
     until_ms: int = 0
+    """The deadline, or 0 if there is no manual failover."""
     replica: Node | None = None
+    """On the primary: the replica for which writes are paused. None on the replica."""
     offset_is_final: bool = False
+    """On the primary: whether the pause has taken effect."""
     primary_offset: int | None = None
+    """On the replica: the offset at which its primary has paused."""
     can_start: bool = False
+    """On the replica: whether it has reached that offset, or need not."""
 
     @property
     def active(self) -> bool:
@@ -146,7 +154,9 @@ class Context:
         self.yields_until_ms = 0
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
         self.primary_link_up = False
+        """Whether this replica has synced, and still has its replication link."""
         self.primary_link_lost_ms = 0
+        """When that link last broke."""
         self.primary_last_seen_ms: int | None = None
         """When the primary link last carried data. None if this node has not synced as a replica."""
         self.has_current_files = True
@@ -167,15 +177,16 @@ class Context:
         """Whether the shard had a broken node when this one last sent its report."""
         self.progress = ProgressTracker()
         self.durable_state = TermState(view.myself.shard_id) if settings.durable_replicas else None
-        """None without durable mode."""
+        """Our part in choosing the shard's leader. None without durable mode."""
         self.marker: Marker | None = None
-        """The dataset's last marker, which it keeps while the mode is off."""
+        """The last durable marker from the replication stream. It stays while the mode is off."""
         self.forgotten_sent_to: dict[str, set[str]] = {}
         """For each forgotten node, the IDs of the peers that we have told to forget it."""
 
         self.minority_seen_ms = 0
         """When this node last failed to reach a majority of the voters, or 0."""
         self.not_writable_until_ms = 0
+        """Until then this primary serves nothing, so that news of a failover reaches it first."""
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
         self.announced_ip = ""
@@ -236,6 +247,7 @@ class Context:
     # Steps
 
     def begin(self, now_ms: int) -> None:
+        """Start a step of the machine, with no effects yet."""
         self.now_ms = now_ms
         self.effects: list[Effect] = []
         self.topology_changed = False
@@ -291,7 +303,8 @@ class Context:
 
     def changed(self, *, announce: bool = False) -> None:
         """Record a topology change. With `announce`, also broadcast it soon."""
-        self.topology_changed = self._has_unrecorded_changes = True
+        self.topology_changed = True
+        self._has_unrecorded_changes = True
         self.announcement.is_pending |= announce
 
     def introduce(self, node: Node) -> None:
@@ -362,6 +375,8 @@ def _with_flags(
 ) -> MessageFlag:
     """Add the flags that describe this node to those of a message.
 
+    PAUSED and EXT_DATA are Redis's. The others say that this node may be replaced as soon as it exits, is
+    in sync, proves `cluster-secret` on its client port too, and tracks the age of each replica's data.
     Cached, because each operation on flags is several Python calls.
     """
     if is_paused:
@@ -376,6 +391,7 @@ def _with_flags(
 
 
 def _outline(view: ClusterView) -> dict[str, Outline]:
+    """Copy the parts of the view whose changes CLUSTER EVENTS reports."""
     return {
         node.id: Outline(
             f"{node.ip}:{node.tcp_port or node.tls_port}" if node.ip else "",

@@ -66,13 +66,13 @@ class MigrationEntry(NamedTuple):
     target_epoch: int
     """The target's config epoch, which tells a primary from its successor."""
     source_shard: str
-    """The ID of the source's shard. Empty for a floor, and after a migration key by key."""
+    """The ID of the source's shard. Empty after compaction, and after a migration key by key."""
     slots: int
     """The slots, as a bit set."""
 
 
 def floor_at(epoch: int) -> MigrationEntry:
-    """The migration that replaces all migrations with a smaller epoch. See voters/compaction.py."""
+    """Return one entry for all slots, which replaces those with a smaller epoch. See voters/compaction.py."""
     return MigrationEntry(epoch, 0, "", ALL_SLOTS)
 
 

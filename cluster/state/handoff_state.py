@@ -45,18 +45,19 @@ PAUSED_ON_SOURCE = (Stage.LEAVING, Stage.GIVEN)
 
 @dataclass(frozen=True, slots=True)
 class Handoff:
-    """One side's state of one migration.
-
-    `peer` is the id of the node at the other end. `peer_shard` finds its successor after a failover. The
-    target's claim has a greater epoch than `epoch`.
-    """
+    """One side's state of one migration."""
 
     name: str
+    """The migration's ID, which is the same on both sides."""
     stage: Stage
     slots: int
+    """As a bit set."""
     peer: str
+    """The ID of the node at the other end."""
     peer_shard: str
+    """Its shard ID, which finds its successor after a failover."""
     epoch: int = 0
+    """The epoch in which the source let the target claim the slots. The claim has a greater one."""
 
     @property
     def is_export(self) -> bool:

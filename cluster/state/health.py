@@ -49,14 +49,16 @@ class MessageKind(IntEnum):
     HAND_OVER = 2
     """To the primary: let the replica in the payload take over."""
     TAKE_OVER = 3
-    """To a replica in durable mode: replace the primary in the payload, which does not answer."""
+    """To a replica: replace the primary in the payload without catching up, if that loses no write."""
 
 
 class HealthReport(NamedTuple):
     """What a node says about itself. Its role and its offset are in the packet's header."""
 
     priority: int
+    """In a single shard: its `replica-priority`."""
     is_announced: bool
+    """Its `replica-announced`, for the replies of SENTINEL."""
     has_link: bool
     """Whether it is a replica that has synced with its primary and still gets its stream."""
     may_lead: bool
@@ -67,10 +69,11 @@ class HealthReport(NamedTuple):
     Otherwise: whether it has synced since its start, so that its offset is exact.
     """
     link_down_ms: int
+    """How long this replica has been without its link."""
     sentinel_port: int
     health: Health
     members: tuple[Members, ...]
-    """The shard's members according to its last marker. Empty without durable mode."""
+    """The nodes that count for its durable shard's quorums. Empty without durable mode."""
 
     def encode(self) -> bytes:
         numbers = map(int, self[:-1])
@@ -116,8 +119,9 @@ class Progress:
     link: ReplicaLink | None = None
     """The replica's connection in the last tick."""
     idle_ms: int = 0
-    """The time since it last made progress. `has_timed_out` says that this has exceeded the limit."""
+    """The time since it last made progress."""
     has_timed_out: bool = False
+    """Whether that has exceeded the limit."""
     lost_connections: int = 0
     """How many connections have ended since one last stayed online for a node timeout."""
     unstable_ms: int = 0
@@ -125,6 +129,7 @@ class Progress:
     online_ms: int = 0
     """How long the connection after the last of those has been online."""
     is_flapping: bool = False
+    """Whether it has kept losing its connection for a node timeout."""
 
 
 @dataclass(slots=True)

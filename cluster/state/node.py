@@ -20,24 +20,27 @@ from shoal.support.lazy_dataclasses import dataclass
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """One connection on the cluster bus.
-
-    The machine gives outbound links positive ids, and the driver gives inbound links negative ids. `node` is
-    None while the peer of an inbound link is unknown. `sender_id` is the id in the peer's last header.
-    `is_identified` is set once the peer can tell that an outbound link is ours (see `publishing.forward`).
-    """
+    """One connection on the cluster bus."""
 
     id: int
+    """Positive for an outbound link, which the machine numbers. The driver counts inbound ones downwards."""
     node: Node | None
+    """The peer. None while it is unknown, and on a link for discovery or invitations."""
     created_ms: int
     connected: bool = False
+    """False while an outbound connection is being opened."""
     sender_id: str = ""
+    """On an inbound link: the ID in the peer's last header, even if we do not know that node."""
     is_identified: bool = False
+    """Whether the peer can tell that this outbound link is ours, even from a light header."""
     has_input: bool = False
+    """Whether any packet has arrived. A proxy may accept a connection for a node that is down."""
     pinged_ms: int = 0
+    """When we last sent a PING on it."""
     pings: int = 0
+    """How many PINGs and MEETs we have sent on it."""
     pongs: int = 0
-    """How many of the `pings` on an outbound link have been answered. A MEET counts as a ping."""
+    """How many of the `pings` on an outbound link have been answered."""
     sent_statuses: dict[int, tuple[object, int]] = field(default_factory=dict)
     """By module ID: the last status or change key sent on this link, and its time (see exchange.py)."""
     status: NodeStatus | None = None
@@ -50,126 +53,177 @@ class Link:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Node:
-    """A cluster member as this node sees it. Times use the machine's `now_ms`, and 0 means never.
+    """A cluster member as this node sees it. A time of 0 means never."""
 
-    - A node in handshake has no role.
-    - `shard_id` is empty until its first packet. If that has none, we pick one and set `has_made_up_shard`.
-    - `zone` is its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field.
-    - `ip` and the ports are what other nodes use. Clients may get `client_address` (see addressing.py).
-    - `ping_sent_ms` is 0 when no ping is pending.
-    - `knows_us` is set once a packet on the node's own link has proved it (see `pings.repeat_meet`).
-    - `resolved_ip` is the address that we last took from its hostname, at `resolved_ms`.
-    - `former_address` is set with `noaddr` if lost nodes are replaced. `taken_by` is a new node
-      that answers there (see vacancies.py).
-    - `claimed_on` is the link on which it last claimed slots that were new to us, at `claimed_ms`. It is 0 if
-      another node reported the claim.
-    - `doubted_epoch` is its config epoch while it seems to have forgotten that, and `has_old_files` says that
-      this is certain (see old_files.py).
-    - `dropped_claim_ms` is when it last stopped claiming a slot that we have assigned to it.
-    - `inbound_link` is the newest link that it has opened to us, or 0. Once closed, one in use replaces it.
-    - `was_connected` is set once our link to its current address has been up. After that, `refused_ms` is the
-      first refused connection since its last PONG.
-    - `exits` counts its exits in a row since `first_exit_ms`, with only short runs between them.
-      `returned_ms` is its first PONG after the last one.
-    - `is_early` is set while it is failing only because it has exited (see fast_failover.py).
-    - `allows_early_replacement` is what its last header said. Only Shoal nodes say so.
-    - `lacks_link_proof` is set if its last header said that it proves no secret on the client port.
-    - `has_lost_primary` is set while this replica reports its primary as failing.
-    - `has_declared_own_failure` is set from its FAIL message about itself until its next PONG (see
-      empty_restart.py).
-    - `missed_ms` is how long this replica has been out of sync while its primary worked. `is_outdated` says
-      that it has missed too much to take over. `tracks_data_age` says that the node tracks this for its
-      peers.
-    - `reports_sync` is set if its last ping said that it is in sync, or came from a server that cannot say.
-    - `voted_for` is the replica that got our vote to replace it, at `voted_about_ms` in `voted_in_epoch`.
-    - `voter_status` is its last report of who votes, and `has_witness_directive` whether it has
-      `cluster-witness`.
-    - `fencing_table` is its last report of the metadata that fences stale nodes. `supports_fencing` is set if
-      its version has that.
-    - `watermark` is its last report for the compaction of that table.
-    """
+    # Identity and addresses
 
     id: str
+    """Random until the handshake is complete."""
     created_ms: int = 0
+    """When we added the node to our view, or loaded it from nodes.conf."""
     ip: str = ""
+    """This and the ports are what other nodes use. Empty if unknown."""
     tcp_port: int = 0
     tls_port: int = 0
     bus_port: int = 0
     hostname: str = ""
+    """Its `cluster-announce-hostname`."""
     human_name: str = ""
+    """Its `cluster-announce-human-nodename`."""
     shard_id: str = ""
+    """Empty until its first ping."""
+    has_made_up_shard: bool = False
+    """Whether we have picked `shard_id` ourselves, because its pings have none."""
     zone: str = ""
+    """Its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field."""
     client_address: ClientAddress = NO_CLIENT_ADDRESS
+    """What clients may get instead of `ip` and the ports (see addressing.py)."""
+    resolved_ip: str = ""
+    """The address that we last took from a lookup of its hostname."""
+    resolved_ms: int = 0
+    """When we took that address."""
+    former_address: FormerAddress | None = None
+    """With `noaddr`, in a single shard: where to invite its replacement (see vacancies.py)."""
+    taken_by: str = ""
+    """The ID of a new node that answers at its former address."""
+
+    # The flags of Redis
 
     is_myself: bool = False
     is_primary: bool = False
     is_replica: bool = False
     pfail: bool = False
+    """Whether we suspect it. Change this and `fail` only through `ClusterView.set_failure`."""
     fail: bool = False
+    """Whether a quorum has found it unreachable, or it has said so itself. Never set with `pfail`."""
     handshake: bool = False
+    """Whether we have yet to learn its ID. It has no role until then."""
     noaddr: bool = False
+    """Whether its address is unknown, usually because another node answers there."""
     meet: bool = False
+    """Whether our next link to it starts with MEET instead of PING."""
     migrate_to: bool = False
+    """Whether this primary has had replicas, so that replica migration may give it another."""
     nofailover: bool = False
+    """Whether it has `cluster-replica-no-failover`."""
+
+    # What it supports
+
     extensions_supported: bool = False
+    """Whether it accepts ping extensions."""
     has_our_extensions: bool = False
-    has_made_up_shard: bool = False
-    knows_us: bool = False
+    """Whether we have sent it any."""
     light_header_publish: bool = False
-    was_connected: bool = False
-    is_in_restart_grace: bool = False
+    """Whether it accepts Pub/Sub messages with Valkey's light header."""
     allows_early_replacement: bool = False
+    """Whether its last header allowed a failover as soon as it exits. Only Shoal nodes say so."""
     lacks_link_proof: bool = False
-    has_lost_primary: bool = False
-    has_declared_own_failure: bool = False
-    is_outdated: bool = False
-    reports_sync: bool = False
+    """Whether its last header said that it does not prove `cluster-secret` on the client port."""
     tracks_data_age: bool = False
-    has_witness_directive: bool = False
+    """Whether it counts how long each replica has been out of sync (see data_age.py)."""
     supports_fencing: bool = False
+    """Whether its version has a fencing table: Shoal 0.4 or later."""
+
+    # Replication
 
     primary: Node | None = None
+    """None for a primary, and for a replica whose primary we do not know."""
     replicas: list[Node] = field(default_factory=list)
-    config_epoch: int = 0
+    """Exactly the nodes whose `primary` is this one."""
     replication_offset: int = 0
+    """The offset in its latest header."""
+    reports_sync: bool = False
+    """Whether its last ping said that it is in sync, or came from a server that cannot say."""
+    missed_ms: int = 0
+    """How long this replica has been out of sync while its primary worked."""
+    is_outdated: bool = False
+    """Whether this replica has missed too much to take over."""
+    orphaned_since_ms: int = 0
+    """When this primary lost its last replica, while it has none."""
+
+    # Slots
+
+    config_epoch: int = 0
+    """The version of its claim. Of two claims to a slot, the one with the greater epoch wins."""
     slot_bits: int = 0
+    """Its slots, as a bit set. `ClusterView` changes them, and derives the next three fields."""
     slot_count: int = 0
     bitmap: bytes = NO_SLOTS
     cached_ranges: tuple[tuple[int, int], ...] | None = None
-
-    ping_sent_ms: int = 0
-    pong_received_ms: int = 0
-    data_received_ms: int = 0
-    meet_sent_ms: int = 0
-    dialed_ms: int = 0
-    failed_at_ms: int = 0
-    refused_ms: int = 0
-    exits: int = 0
-    first_exit_ms: int = 0
-    returned_ms: int = 0
-    voted_about_ms: int = 0
-    voted_for: str = ""
-    voted_in_epoch: int = 0
-    orphaned_since_ms: int = 0
+    claimed_ms: int = 0
+    """When it last claimed slots that were new to us. Older packets must not take them away again."""
+    claimed_on: int = 0
+    """The ID of the link that carried that claim. 0 if another node reported it."""
     dropped_claim_ms: int = 0
+    """When it last stopped claiming a slot that we have assigned to it."""
+    doubted_epoch: int = 0
+    """Its config epoch, while it seems to have restarted from an older nodes.conf (see old_files.py)."""
+    has_old_files: bool = False
+    """Whether that is certain, and not just a late packet."""
+
+    # Links and pings
+
+    link: Link | None = None
+    """Our outbound link to it, even while that is being opened."""
+    inbound_link: int = 0
+    """The ID of the newest link that it has opened to us, or 0. Once closed, one in use replaces it."""
+    dialed_ms: int = 0
+    """When we last tried to connect."""
+    was_connected: bool = False
+    """Whether our link to its current address has ever been up."""
+    knows_us: bool = False
+    """Whether it has shown that we are in its view. Until then we repeat MEET."""
+    meet_sent_ms: int = 0
+    """When we last sent it MEET."""
+    ping_sent_ms: int = 0
+    """Since when we have been waiting for a PONG, or for a link to ping it on. 0 if we are not."""
+    pong_received_ms: int = 0
+    """Its last PONG, to us or to a node that has gossiped about it."""
+    data_received_ms: int = 0
+    """Its last packet with a full header, on any link."""
+
+    # Failure detection
+
+    fail_reports: dict[str, int] = field(default_factory=dict)
+    """When each voter last reported it as failing, by the voter's ID."""
     awaited_reports: set[str] = field(default_factory=set)
     """The IDs of failed nodes that this peer only suspects. Our next gossip to it reports them."""
-    fail_reports: dict[str, int] = field(default_factory=dict)
-    link: Link | None = None
-    inbound_link: int = 0
-    claimed_on: int = 0
-    claimed_ms: int = 0
-    doubted_epoch: int = 0
-    has_old_files: bool = False
-    missed_ms: int = 0
-    resolved_ip: str = ""
-    resolved_ms: int = 0
-    former_address: FormerAddress | None = None
-    taken_by: str = ""
+    failed_at_ms: int = 0
+    """When we marked it FAIL."""
+    has_lost_primary: bool = False
+    """Whether this replica reports its primary as failing, so that its offset is final."""
+    has_declared_own_failure: bool = False
+    """Set from its FAIL about itself, after a restart with no or old data, until its next PONG."""
+    refused_ms: int = 0
+    """The first refused connection since its last PONG, which shows that its process has exited."""
+    is_in_restart_grace: bool = False
+    """Whether it is failing only because it has exited, and the node timeout has yet to pass."""
+    exits: int = 0
+    """How often it has exited in a row, with only short runs in between."""
+    first_exit_ms: int = 0
+    """The first of those exits."""
+    returned_ms: int = 0
+    """Its first PONG after the last of them."""
+
+    # Our last vote to replace this primary
+
+    voted_for: str = ""
+    """The ID of the replica that got it."""
+    voted_about_ms: int = 0
+    voted_in_epoch: int = 0
+
+    # What it has last sent in Shoal's own messages
+
     voter_status: VoterStatus | None = None
+    """Its list of the voters."""
+    has_witness_directive: bool = False
+    """Whether it has `cluster-witness`."""
     desired_state: DesiredState | None = None
+    """Its version of the cluster's layout."""
     fencing_table: FencingTable | None = None
+    """The copy that it has saved."""
     watermark: Watermark | None = None
+    """The epoch below which it lets the fencing table be compacted."""
 
     def __repr__(self) -> str:
         return f"<Node {self.id} {self.ip}:{self.bus_port} {self.flags!r}>"
@@ -235,6 +289,7 @@ class Node:
 
     @property
     def is_working(self) -> bool:
+        """Whether we have a link to the node, and have flagged it neither PFAIL nor FAIL."""
         return self.connected and not self.is_failing
 
     @property

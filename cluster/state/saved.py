@@ -174,7 +174,8 @@ def _restore_node(entry: SavedNode, now_ms: int) -> Node:
     )
     node.knows_us = True
     if node.is_myself:
-        node.pfail = node.fail = False
+        node.pfail = False
+        node.fail = False
     if node.fail:
         node.failed_at_ms = now_ms
     return node

@@ -28,14 +28,21 @@ class TermStatus(NamedTuple):
     """The message in which a node reports its promise and its position to its shard."""
 
     shard: str
+    """The sender's shard ID, or `NO_SHARD`."""
     promised: Term
+    """It confirms no write of an earlier term. If this names the sender, it is its proposal."""
     position: Position
+    """How recent its data is, like the last log term and index of Raft."""
     nodes: frozenset[str]
     """The nodes of the shard in the sender's view."""
     is_complete: bool
+    """Whether it still has every write that it has confirmed."""
     wants_to_lead: bool
+    """Whether it is a primary, or a replica in an election."""
     is_leading: bool
+    """Whether it has won the promised term, and serves in it."""
     has_directive: bool = True
+    """Whether it has `cluster-durable-replicas`, without which it never leads."""
 
     def encode(self) -> bytes:
         flags = "".join("01"[flag] for flag in (self.is_complete, self.wants_to_lead, self.is_leading))
@@ -71,7 +78,7 @@ class TermState:
         self.has_directive = has_directive
         """Whether `cluster-durable-replicas` is set. Without it, the node never leads."""
         self.dataset_marker = marker
-        """The dataset's last marker. It may be from another shard."""
+        """The replication stream's last marker, which numbers its writes. It may be from another shard."""
         self.has_keys = False
         """Whether the dataset has keys of this shard. This matters only without a marker."""
         self.complete_at: Position | None = None
@@ -81,6 +88,7 @@ class TermState:
         self.persistence: Persistence | None = None
         """None until the server first reports it."""
         self.position_saved_ms = 0
+        """When we last updated our position in nodes.conf."""
         self.statuses: dict[str, TermStatus] = {}
         """The latest status of each of the other nodes."""
         self.nodes: frozenset[str] = frozenset()
@@ -93,7 +101,9 @@ class TermState:
         self.is_candidate = False
         """Whether this replica's election needs a term now."""
         self.proposed: Term | None = None
+        """The last term for which we have asked for promises."""
         self.won: Term | None = None
+        """That term, once a quorum has promised it. It is always the term that we have promised."""
         self.forced: Term | None = None
         """The term that an operator imposed with TAKEOVER."""
         self.force_at_ms = 0
@@ -109,13 +119,15 @@ class TermState:
         self.awaited: frozenset[str] = frozenset()
         """While there is an obstacle: the nodes of the shard that have newer writes, or may have."""
         self.replicated_marker: Marker | None = None
+        """Our latest change of term or members that has enough copies to go into the fencing table."""
         self.agreed_marker: Marker | None = None
-        """The marker that this primary wants in the fencing table, and the last one that was agreed."""
+        """The latest such change that a quorum has saved there."""
         self.detached = ""
         """A replica that this primary leaves out of the members, for the layout."""
         self.rival = NO_TERM
+        """Another node's proposal."""
         self.rival_until_ms = 0
-        """Another node's proposal, and how long we let it try."""
+        """Until then we let that node try, and do not outbid it."""
 
     @property
     def marker(self) -> Marker | None:
@@ -125,6 +137,7 @@ class TermState:
 
     @property
     def position(self) -> Position:
+        """How recent our data is: the term and sequence number of the last marker."""
         if (marker := self.marker) is not None:
             return marker.position
         return UNMARKED_KEYS if self.has_keys else NO_POSITION
@@ -141,5 +154,6 @@ class TermState:
 
     @property
     def nodes_ahead(self) -> list[str]:
+        """The IDs of the nodes that have reported newer data than ours."""
         position = self.position
         return [node for node, status in self.statuses.items() if status.position > position]

@@ -90,6 +90,7 @@ class Variables:
     forgotten_voters: frozenset[str] = ids("votersForgotten")
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     voters: VoterList = variable("voters", FIRST_LIST, parse_voter_list, written_with="ballot")
+    """The newest list of the nodes that vote in failure detection and elections."""
     ballot: Ballot = variable("votersBallot", NO_TERM, parse_term)
     """The greatest known ballot for a change of `voters` (see reconfiguration.py)."""
     promised_term: Term = variable("durableTerm", NO_TERM, parse_term)

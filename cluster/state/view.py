@@ -38,52 +38,65 @@ class Roster(NamedTuple):
 
 @dataclass(slots=True)
 class Release:
-    """A slot that SETSLOT NODE gives to `target`, once that has answered ping number `ping` on `link`."""
+    """A slot that SETSLOT NODE gives away, once its target has had the chance to claim it."""
 
     target: Node
     until_ms: int
+    """When the request fails without an answer."""
     link: Link | None = None
+    """The link on which we have pinged the target."""
     ping: int = 0
+    """The number of that ping on the link. The answer to an earlier one does not count."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class ClusterView(Variables):
-    """The cluster as one node sees it. Epochs only grow, except in CLUSTER RESET HARD.
-
-    `migrating` and `importing` map this shard's open slots to the node at the other end (see open_slots.py).
-    Change them only through the methods.
-    """
+    """The cluster as one node sees it. Epochs only grow, except in CLUSTER RESET HARD."""
 
     myself: Final[Node]
     nodes: dict[str, Node] = field(default_factory=dict)
+    """By ID, including `myself` and the nodes in handshake."""
     failing: list[Node] = field(default_factory=list)
     """The nodes with PFAIL or FAIL, so that handling a packet needs no scan. `set_failure` maintains it."""
     cached_roster: Roster | None = None
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
+    """By slot number, for routing. It always agrees with the nodes' `slot_bits`."""
     assigned_bits: int = 0
+    """The slots that have an owner."""
     unclaimed_bits: int = 0
     """The assigned slots that their owner has stopped claiming. Any claim wins them."""
     migrating: dict[int, Node] = field(default_factory=dict)
+    """The target of each slot that this shard is moving key by key. Change it with `mark_migrating`."""
     importing: dict[int, Node] = field(default_factory=dict)
+    """The source of each slot that it is receiving that way. Change it with `mark_importing`."""
     migrating_bits: int = 0
+    """The keys of `migrating`, as a bit set."""
     importing_bits: int = 0
+    """The keys of `importing`, as a bit set."""
     releases: dict[int, Release] = field(default_factory=dict)
+    """The SETSLOT NODE commands that wait for their target, by slot."""
     changed_marks: set[int] = field(default_factory=set)
+    """The slots whose MIGRATING or IMPORTING state has yet to be sent to our replicas."""
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
     current_epoch: int = 0
+    """The greatest epoch that we know of."""
     last_vote_epoch: int = 0
+    """The last epoch in which we have voted, or run for election."""
     state_ok: bool = False
+    """The `cluster_state` of CLUSTER INFO."""
     size: int = 0
     """The number of primaries with slots."""
     feigns_failure: bool = False
-    """Set while this primary is *silent*: it answers no ping, so that a replica with data takes over."""
+    """Whether this primary has restarted with no or old data, and ignores pings so that it is replaced."""
     refuses_psync: bool = False
-    """Set while this primary is silent, and for a while after it has given up (see empty_restart.py)."""
+    """Whether a sync from us could wipe the last copy: while we feign failure, and for a while afterwards."""
     unix_offset_ms: int = 0
     """Unix time minus the machine's monotonic `now_ms`."""
     forgotten_until_ms: dict[str, int] = field(default_factory=dict)
+    """The ban list of CLUSTER FORGET: until when gossip may not add each node again."""
     links: dict[int, Link] = field(default_factory=dict)
+    """All links in both directions, by ID."""
     messages_sent: Counter[MessageType] = field(default_factory=Counter)
     messages_received: Counter[MessageType] = field(default_factory=Counter)
 
@@ -285,6 +298,7 @@ class ClusterView(Variables):
     # Members
 
     def roster(self) -> Roster:
+        """Return the members in a fixed order, by which pings list the time of each one's last PONG."""
         if self.cached_roster is None:
             ids = sorted(node.id for node in self.nodes.values() if not node.handshake)
             digest = int.from_bytes(sha256("".join(ids).encode()).digest()[:8])

@@ -1,9 +1,9 @@
 """Compacts the fencing table: replaces the entries of finished migrations with one floor for all slots.
 
-How it arises: the table keeps the latest migration of each slot, so it can grow to 16,384 migrations.
+How it arises: the table keeps the latest migration of each slot, so it can grow to 16,384 entries.
 Why it matters: every save of nodes.conf and every agreement handles the whole table.
 The rule: while the table is large, each node reports its low watermark to one coordinator. Once all have,
-the coordinator adds a migration of all slots whose epoch is below every watermark.
+the coordinator adds the floor: an entry for all slots whose epoch is below every watermark.
 Why it is safe: the floor is an ordinary addition, so it only raises a slot's entry, and merges like any
 migration. It fences only handoffs with a smaller epoch, and by the watermarks no node has one or will begin
 one.

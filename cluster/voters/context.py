@@ -20,7 +20,7 @@ class Reconfiguration:
     next_ballot_ms: int = 0
     """Until then, we let the latest ballot work, and take none of our own."""
     is_forced: bool = False
-    """Whether an operator has told us to go on without lost acceptors."""
+    """Whether an operator or a disaster recovery has told us to go on without lost acceptors."""
 
 
 class VotersContext(Context):

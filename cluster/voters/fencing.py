@@ -229,9 +229,8 @@ def receive(context: VotersContext, sender: Node, message: Module, link: Link) -
         return
     add(context, table)
     if link.id == sender.inbound_link:
-        sender.fencing_table = (
-            view.fencing_table if table == view.fencing_table else table
-        )  # one object is quicker to compare
+        # One object is quicker to compare.
+        sender.fencing_table = view.fencing_table if table == view.fencing_table else table
     if message.kind == QUESTION and view.is_self_managing:
         # A reply is not acknowledged, so `_replicate` must not take it for an update in flight.
         sent = exchange.last_sent(sender, MODULE_ID) or ""

@@ -31,7 +31,7 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Ob
 
 
 def _decommission(inventory: Inventory, group: Group, node: Member, *, is_draining: bool) -> Step | Obstacle:
-    """Plan the next step that removes a node: hand over its slots, release its replicas, then forget it."""
+    """Plan the next step that removes a node: hand over its slots, free its replicas, then forget it."""
     is_primary = node is group.primary
     needs_settled_slots = is_primary or group.primary.status is NO_STATUS
     if needs_settled_slots and inventory.why_unsettled:
@@ -84,7 +84,10 @@ def _why_quorum_needs(inventory: Inventory, group: Group, node: Member) -> Obsta
 
 
 def _hand_over(shard: Group) -> Step | Obstacle:
-    """Plan a manual failover from a leaving primary to an in-sync replica."""
+    """Plan a manual failover from a leaving primary to an in-sync replica.
+
+    Any will do, because it catches up first. A ranking by offsets would change the plan with each write.
+    """
     primary = shard.primary
     if not primary.is_eligible:
         return f"{primary.id} {primary.status.why_ineligible}"

@@ -7,7 +7,7 @@ The rule:
   surplus replica. If no spare is in the right zone, one first *swaps* with a replica that is: it joins that
   replica's shard, which releases the replica as the next spare.
 - The last spare does so before it fills the last vacancy, because afterwards no node is free to swap.
-- Without a spare, a shard releases a replica first, but only if it can do without that copy.
+- Without a spare, a shard first releases a replica to become one, but only if it can do without that copy.
 - While a zone has half of the primaries, they fail over towards a zone that has at least two fewer.
 Why it ends: no swap makes a shard less even. Each step follows a shortest path to one that makes a shard,
 or the primaries, more even.
