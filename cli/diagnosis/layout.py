@@ -109,7 +109,7 @@ def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
         advice = _RAISE_MAXMEMORY
     elif no_quorum := survey.root.conditions.get("no-record-quorum"):
         summary = "No migration can end, and no durable shard can fail over."
-        advice = "Start or reconnect the missing keepers of the cluster record."
+        advice = "Start or reconnect the missing keepers of the fencing table."
         last_resort = forced_repair(survey) if down_among(survey.topology, no_quorum.nodes) else None
     elif _is_migrating(survey):
         summary, advice = _STATES["changing"]

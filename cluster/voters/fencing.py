@@ -73,7 +73,7 @@ def why_no_majority(view: ClusterView) -> str:
         node.id for node in view.nodes.values() if node.is_working
     }
     return (
-        f"too few keepers of the cluster record answer. Start {', '.join(sorted(unreachable))},"
+        f"too few keepers of the fencing table answer. Start {', '.join(sorted(unreachable))},"
         " or send CLUSTER FORGET if they are gone for good"
     )
 
@@ -163,7 +163,7 @@ def add(context: VotersContext, update: FencingTable, *, fsync: bool = True) -> 
         reconfiguration.back_off(context, context.acceptor_change)
     if new.acceptors.groups != old.acceptors.groups and not new.acceptors.is_joint:
         names = ", ".join(sorted(new.acceptors.ids)) or "nobody, until all nodes run Shoal 0.4 or later"
-        context.log(Level.NOTICE, f"The cluster record is now kept by {names}.")
+        context.log(Level.NOTICE, f"The keepers of the fencing table are now {names}.")
 
 
 def _without_removed_shards(view: ClusterView, table: FencingTable) -> FencingTable:

@@ -250,7 +250,7 @@ def crash_loop(server: ServerParts) -> str:
 def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
     """Report that most acceptors of the fencing table are unreachable."""
     return (
-        "" if cluster.machine.reaches_fencing_quorum else "reaches no quorum of the cluster record's keepers"
+        "" if cluster.machine.reaches_fencing_quorum else "reaches no quorum of the fencing table's keepers"
     )
 
 

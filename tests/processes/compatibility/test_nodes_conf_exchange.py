@@ -12,7 +12,7 @@ from shoal.cluster.nodes_conf.config_file import format_config, parse_config
 from shoal.cluster.state.client_addresses import ClientAddress
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F
-from tests.cluster.state.sample_record import RECORD
+from tests.cluster.state.sample_table import RECORD
 from tests.peers import REDIS7_SERVER, REDIS8_SERVER, REDIS82_SERVER, VALKEY8_SERVER, VALKEY9_SERVER, needs
 from tests.ports import HOST, free_port
 from tests.processes.nodes import SHOAL, running_node

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.record_model import Budget, explore
+from tests.cluster.fencing_model import Budget, explore
 
 pytestmark = pytest.mark.slow
 WITH_A_LOSS = Budget(terms=1, markers=2, lost_disks=1, removals=3)

@@ -26,7 +26,7 @@ from shoal.cluster.state.fencing_table import (
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.markers import Term
-from tests.cluster.state.sample_record import KEEPERS, RECORD, TERM, A, B
+from tests.cluster.state.sample_table import KEEPERS, RECORD, TERM, A, B
 
 ids, numbers = st.sampled_from([A, B]), st.integers(1, 2)  # few values, so that ties are common
 terms = st.builds(Term, numbers, ids)
