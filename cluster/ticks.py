@@ -12,9 +12,7 @@ from math import inf
 
 from shoal.cluster import quiescence
 from shoal.cluster.durable import shard_nodes, term_fencing
-from shoal.cluster.events import (
-    Tick,
-)
+from shoal.cluster.events import Tick
 from shoal.cluster.failover import election, manual_failover, replica_migration, resignation
 from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness

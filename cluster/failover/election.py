@@ -7,13 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
-from shoal.cluster.bus.messages import (
-    Fail,
-    FailoverAuthRequest,
-    Header,
-    MessageFlag,
-    MessageType,
-)
+from shoal.cluster.bus.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
 from shoal.cluster.durable import missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting

@@ -3,13 +3,8 @@
 from __future__ import annotations
 
 from shoal.cluster.durable import terms
-from shoal.cluster.events import (
-    ReplicationProgress,
-)
-from shoal.cluster.failover import (
-    election,
-    manual_failover,
-)
+from shoal.cluster.events import ReplicationProgress
+from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import data_age
 

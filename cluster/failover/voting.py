@@ -5,12 +5,7 @@ The candidate's side is in election.py.
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import (
-    FailoverAuthAck,
-    Header,
-    MessageFlag,
-    Update,
-)
+from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag, Update
 from shoal.cluster.effects import Level
 from shoal.cluster.health import data_age
 from shoal.cluster.slot_sets import bitmap_to_bits

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import (
-    ForgottenNode,
-)
+from shoal.cluster.bus.messages import ForgottenNode
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import links
 from shoal.cluster.state.context import Context

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import (
-    MessageType,
-)
+from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.membership import gossip, links, pong_times, probes
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Publish
-from shoal.cluster.events import (
-    PublishToCluster,
-)
+from shoal.cluster.events import PublishToCluster
 from shoal.cluster.state.context import Context
 
 

@@ -33,11 +33,7 @@ from shoal.cluster.nodes_conf.config_checks import (
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_state import Handoff, format_handoffs, parse_handoffs
-from shoal.cluster.state.markers import (
-    Persistence,
-    SavedPosition,
-    parse_position,
-)
+from shoal.cluster.state.markers import Persistence, SavedPosition, parse_position
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 

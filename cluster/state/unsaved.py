@@ -36,12 +36,7 @@ from shoal.cluster.bus.messages import (
     Ping,
     Publish,
 )
-from shoal.cluster.effects import (
-    BecomePrimary,
-    Effect,
-    FollowPrimary,
-    Send,
-)
+from shoal.cluster.effects import BecomePrimary, Effect, FollowPrimary, Send
 from shoal.cluster.state import desired_state, health, layout_status, term_state
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import ClusterView

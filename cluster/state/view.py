@@ -15,13 +15,7 @@ from typing import Final, NamedTuple
 
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.quorum import is_joint_majority, majority
-from shoal.cluster.slot_sets import (
-    FEW_SLOTS,
-    bits_to_bitmap,
-    ranges_of,
-    slots_of,
-    without,
-)
+from shoal.cluster.slot_sets import FEW_SLOTS, bits_to_bitmap, ranges_of, slots_of, without
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.node import Link, Node
