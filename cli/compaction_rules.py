@@ -118,8 +118,10 @@ def _rules_in(key: bytes, info: Reply) -> list[Rule]:
     """Extract the compaction rules from a reply to TS.INFO."""
     fields = zip(info[::2], info[1::2], strict=False) if isinstance(info, list) else ()
     listed = next((value for name, value in fields if name in ("rules", b"rules")), None)
+    if not isinstance(listed, list):
+        return []
     rules = []
-    for words in listed if isinstance(listed, list) else ():
+    for words in listed:
         match words:
             case [
                 bytes() as destination,

@@ -48,9 +48,12 @@ async def load_library(
     """
     targets = [cluster.connection(node.id) for node in cluster.view.primaries]
     present = {target: (await read_libraries(target, "LIBRARYNAME", name)).get(name) for target in targets}
-    if (dry_run or not replace) and set(present.values()) - {None, code}:
+    has_other_code = any(each not in (None, code) for each in present.values())
+    if has_other_code and (dry_run or not replace):
         return False
-    for target in () if dry_run else targets:
+    if dry_run:
+        return True
+    for target in targets:
         if present[target] != code:  # with shared state, it may have arrived since
             await target.call("FUNCTION", "LOAD", "REPLACE", code)
     return True

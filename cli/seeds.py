@@ -69,9 +69,8 @@ def local_owner(plain: Address) -> LocalServer | None:
     server = select(port=plain.port).server
     if server is None or not server.is_running or plain.port in server.cluster.ports:
         return None
-    return (
-        server if server.cluster.host == (LOCAL_HOST if plain.host == "localhost" else plain.host) else None
-    )
+    host = LOCAL_HOST if plain.host == "localhost" else plain.host
+    return server if server.cluster.host == host else None
 
 
 def seeds_behind(plain: Address, owner: LocalServer) -> Sequence[Address]:

@@ -22,7 +22,8 @@ def choose_tls(options: Namespace) -> TlsOptions | None:
     directory = _local_directory(options)
     if directory is not None:
         recorded = load_state(directory)
-        if options.tls if recorded is None else recorded.tls:
+        uses_tls = options.tls if recorded is None else recorded.tls
+        if uses_tls:
             return client_options(directory)
     return TlsOptions() if options.tls else None
 

@@ -32,7 +32,12 @@ async def run_call(
     covers_all_keys = command[0].upper() in _COVER_ALL_KEYS
     async with open_any(seed, credentials, with_replicas=not only_primaries) as cluster:
         view = cluster.view
-        nodes = view.replicas if only_replicas else view.primaries if only_primaries else list(view.nodes)
+        if only_replicas:
+            nodes = view.replicas
+        elif only_primaries:
+            nodes = view.primaries
+        else:
+            nodes = list(view.nodes)
         if only_primaries and not nodes:
             raise CliError(f"{seed} is not a primary, and no primary answers; name one")
         await cluster.require_database(database)
@@ -63,9 +68,8 @@ async def run_call(
                 )
         for lost in view.unreachable:
             has_missed_keys = covers_all_keys and not only_replicas and lost in view.lost_primaries
-            (printer.error if has_missed_keys else printer.warning)(
-                f"Node {lost} did not answer: {explain_absence(view, lost)}"
-            )
+            show = printer.error if has_missed_keys else printer.warning
+            show(f"Node {lost} did not answer: {explain_absence(view, lost)}")
         answers: dict[str, Json] = {
             str(node.address): reply_as_json(reply) for node, reply in zip(nodes, replies, strict=True)
         }

@@ -59,7 +59,7 @@ async def run_check(
     health = check(view, facts.key_counts)
     print_summary(view, printer)
     report(view, health, printer, owners=search_multiple_owners)
-    sound = health.sound and not (search_multiple_owners and health.multiple_owners)
+    are_slots_sound = health.sound and not (search_multiple_owners and health.multiple_owners)
     migrations = [advise_on_migration(view, each) for each in facts.migrations]
     advice = advise(view, health) + migrations
     for each in advice:
@@ -69,20 +69,22 @@ async def run_check(
     warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, facts.zones)]
     for text in warnings:
         printer.warning(text)
-    is_waiting = any(each.is_outage for each in durable)
+    has_durable_outage = any(each.is_outage for each in durable)
     has_displaced_owner = any(line.ranges for line in view.displaced)
-    if not (sound or is_waiting or health.unchecked or has_displaced_owner):
+    can_fix_help = not (has_durable_outage or health.unchecked or has_displaced_owner)
+    if can_fix_help and not are_slots_sound:
         search = " --search-multiple-owners" if search_multiple_owners else ""
         printer.line(f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}")
     if any(lost.line.id not in health.running_unread for lost in view.unreachable):
         printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
-    reasons = _check_conditions(view, states, outages, printer, strict=strict) if sound else []
+    reasons = _check_conditions(view, states, outages, printer, strict=strict) if are_slots_sound else []
     absences = list(_absences(view, states)) if strict else []
     for text in absences:
         printer.error(text)
     differences = _check_settings(facts.settings, printer, strict=strict)
-    sound = sound and not outages and not any(each.fails_check for each in durable)
-    sound = sound and not any(each.command for each in migrations)
+    has_durable_problem = any(each.fails_check for each in durable)
+    has_stuck_migration = any(each.command for each in migrations)
+    sound = are_slots_sound and not (outages or has_durable_problem or has_stuck_migration)
     problems = [each.describe() for each in advice]
     findings: list[Json] = [
         {"cause": each.cause, "summary": each.summary, "advice": each.full_advice(view)} for each in durable
@@ -119,7 +121,8 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
 def _check_durability(view: Topology, states: States, printer: Printer) -> list[DurableProblem]:
     problems = list(find_durable_problems(view, states))
     for each in problems:
-        (printer.error if each.fails_check else printer.warning)(f"{each.summary} {each.full_advice(view)}")
+        show = printer.error if each.fails_check else printer.warning
+        show(f"{each.summary} {each.full_advice(view)}")
     return problems
 
 
@@ -135,7 +138,7 @@ def _check_conditions(
     found: list[Json] = []
     for node in view.nodes:
         conditions = conditions_in(states.get(node.id, {})).values()
-        limiting = (each for each in conditions if each.stops != "upkeep" and each.code != "not-in-sync")
+        limiting = (each for each in conditions if not each.is_background_only and each.code != "not-in-sync")
         if condition := stopped.get(node.id) or next(limiting, None):
             summary = condition.summary(node.address)
             show = printer.error if strict or node.id in stopped else printer.warning
@@ -158,11 +161,13 @@ def _absences(view: Topology, states: States) -> Iterator[str]:
 
 
 def _check_settings(comparison: Comparison, printer: Printer, *, strict: bool) -> list[Difference]:
-    for subject, reason in comparison.refusals.items() if strict else ():
-        printer.warning(f"Not all {subject} were compared, because {reason}.")
+    if strict:
+        for subject, reason in comparison.refusals.items():
+            printer.warning(f"Not all {subject} were compared, because {reason}.")
     differences = comparison.differences()
     for each in differences:
-        (printer.error if strict else printer.warning)(str(each))
+        show = printer.error if strict else printer.warning
+        show(str(each))
     for risk in eviction_risks(comparison):
         printer.warning(str(risk))
     return differences

@@ -72,7 +72,8 @@ async def run_create(
             if single_shard and (idle := await make_idle_primaries_replicas(links)):
                 printer.step(f"Waiting for {', '.join(map(str, idle))}, which joined without a role...")
                 await wait_until_ready(links, progress)
-        for reason in await why_not_ready(addresses, credentials) if waiting.cancelled_caught else ():
+        reasons = await why_not_ready(addresses, credentials) if waiting.cancelled_caught else []
+        for reason in reasons:
             printer.error(
                 f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}"
             )
@@ -142,7 +143,8 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:
     nodes = sum(1 + len(shard.replicas) for shard in shards)
     amount = f"{nodes} nodes" if printer.mimics_redis_cli else count(nodes, "node")
-    primary, replicas = ("master", "slaves") if printer.mimics_redis_cli else ("primary", "replicas")
+    primary = "master" if printer.mimics_redis_cli else "primary"
+    replicas = "slaves" if printer.mimics_redis_cli else "replicas"
     printer.step(f"Performing hash slots allocation on {amount}...")
     for number, shard in enumerate(shards):
         printer.line(f"{primary.title()}[{number}] -> Slots {shard.first} - {shard.last}")

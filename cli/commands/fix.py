@@ -104,7 +104,8 @@ async def run_fix(
                 keys_moved += moved
                 agreed = await _reach_agreement(cluster)
                 left = await diagnose()
-                if not (left or failures) or _needs_new_consent(left, yes=yes) or cluster.view.unreachable:
+                is_done = not (left or failures)
+                if is_done or _needs_new_consent(left, yes=yes) or cluster.view.unreachable:
                     break
                 await lost_nodes.refuse_to_drop_keys(cluster, left)
         finally:
@@ -346,9 +347,8 @@ async def _repair(
     done = repairer.slots_repaired
     keys = repairer.keys_moved
     if repairs:
-        (printer.warning if repairer.failures else printer.ok)(
-            f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}."
-        )
+        show = printer.warning if repairer.failures else printer.ok
+        show(f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}.")
     if repairer.keys_discarded:
         printer.line(f"Deleted {count(repairer.keys_discarded, 'stray key')}.")
     return repairer.keys_moved, list(repairer.failures.values())

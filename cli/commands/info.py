@@ -59,9 +59,8 @@ def _report_standalone(node: StandaloneNode, printer: Printer) -> None:
     if node.info.get("loading") == "1":
         printer.error("It is still loading its data.")
     total = sum(node.keys.values())
-    (printer.line if printer.errors else printer.ok)(
-        f"{count(total, 'key')} in {count(len(node.keys), 'database')}." if total else "No keys."
-    )
+    show = printer.line if printer.errors else printer.ok
+    show(f"{count(total, 'key')} in {count(len(node.keys), 'database')}." if total else "No keys.")
     printer.document(
         {
             "mode": "standalone",

@@ -86,7 +86,9 @@ def _node_of_database(action: str, directory: Path, cluster: LocalCluster, datab
         raise CliError(
             f"database {database} names no single node; give one of {', '.join(map(str, cluster.ports))}"
         )
-    for port in ports if action in ("resume", "restart") else ():
+    if action not in ("resume", "restart"):
+        return ports[0]
+    for port in ports:
         process = cluster.process_of(port)
         if process.is_paused() or (action == "restart" and not process.is_alive()):
             return port

@@ -19,8 +19,10 @@ _POLL_SECONDS = 0.2
 async def run_logs(directory: Path, printer: Printer, *, port: int | None, count: int, follow: bool) -> int:
     """Print the last lines of one node, or of all. Following ends when the cluster is deleted."""
     cluster = require_state(directory)
-    if port is not None:  # all nodes share the port of the URL
-        port = None if port == url_port(cluster, cluster.directives) else node_at(cluster, port) or port
+    if port == url_port(cluster, cluster.directives):  # all nodes share that port
+        port = None
+    elif port is not None:
+        port = node_at(cluster, port) or port
     if port not in (None, *cluster.ports):
         raise CliError(f"no node {port} in {directory}; give one of {', '.join(map(str, cluster.ports))}")
     files = {each: files_of(directory, cluster, each) for each in cluster.ports if port in (None, each)}

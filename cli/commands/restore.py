@@ -360,7 +360,10 @@ class Restorer:
             sent.key: ("RESTORE", sent.key, sent.expiry_ms, payload, "ABSTTL", *self._replace)
             for sent, payload in payloads.items()
         }
-        existing = await (self._find_existing if self._dry_run else self._write)(target, commands)
+        if self._dry_run:
+            existing = await self._find_existing(target, commands)
+        else:
+            existing = await self._write(target, commands)
         differing = dict.fromkeys(await find_differing(source, target, existing))
         self.conflicts += differing
         return [sent for sent in payloads if sent.key not in differing]

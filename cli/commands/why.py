@@ -10,8 +10,7 @@ from shoal.cli.commands.watching import local_cluster, local_nodes, watching
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.plain_ports import closed_plain_ports
-from shoal.cli.diagnosis.reachability import restart_advice
+from shoal.cli.diagnosis.reachability import closed_plain_ports, restart_advice
 from shoal.cli.diagnosis.root_cause import next_action
 from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
 from shoal.cli.diagnosis.settings import examine_settings
@@ -122,7 +121,8 @@ def _print_findings(findings: Sequence[Finding], action: Finding | None, printer
 
 
 def _print_summary(finding: Finding, printer: Printer) -> None:
-    (printer.warning if finding.is_warning else printer.error)(finding.summary)
+    show = printer.warning if finding.is_warning else printer.error
+    show(finding.summary)
 
 
 async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:

@@ -80,9 +80,9 @@ class Command(Declaration):
 
         from shoal.cli.local.target import apply_target_seeds
         from shoal.cli.network.client import Credentials
-        from shoal.cli.node_names import resolve_node_options
         from shoal.cli.seeds import choose_seed
         from shoal.cli.tls_choice import choose_tls
+        from shoal.cli.topology.names import resolve_node_options
 
         self.prepare(options)
         if "seeds" in options:

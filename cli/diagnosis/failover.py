@@ -222,7 +222,9 @@ def _is_too_old(reading: NodePoll, election_events: list[str]) -> bool:
 def _validity_seconds(reading: NodePoll) -> float:
     """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.health.data_age`."""
     factor = reading.number("cluster-replica-validity-factor")
-    return factor and reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
+    if not factor:
+        return 0
+    return reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
 
 
 def _age_of_data(reading: NodePoll) -> str:

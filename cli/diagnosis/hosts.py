@@ -73,11 +73,9 @@ def full_memory(survey: ClusterPoll) -> Iterator[Finding]:
     for member, reading in survey.live.items():
         used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
         limit = reading.number("maxmemory")
-        if (
-            member in survey.primaries
-            and 0 < limit <= used
-            and reading.fields.get("maxmemory_policy") == "noeviction"
-        ):
+        is_full = 0 < limit <= used
+        may_evict = reading.fields.get("maxmemory_policy") != "noeviction"
+        if member in survey.primaries and is_full and not may_evict:
             yield Finding(
                 "memory-full",
                 f"{member} has reached maxmemory.",

@@ -5,7 +5,7 @@ A *note* is an event in a node's history. A *condition* is a problem that a node
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import ConnectionLostError
@@ -24,6 +24,7 @@ from shoal.cli.topology.remedies import (
     shell_command,
 )
 from shoal.cli.topology.replicas import newest_first
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.history import Kind, Tag
 
 
@@ -85,7 +86,9 @@ def _hears(peer: NodePoll, member: Member) -> bool:
     if peer.has_flagged(member.id, ["fail", "fail?", "noaddr"]):
         return False
     silence = peer.silence(member.id)
-    return silence > peer.node_timeout + SILENT_SECONDS or (silence <= 0 and peer.lines[member.id].connected)
+    answers_pings = silence <= 0 and peer.lines[member.id].connected
+    has_ping_timed_out = silence > peer.node_timeout + SILENT_SECONDS
+    return answers_pings or has_ping_timed_out
 
 
 def has_wrong_address(survey: ClusterPoll, member: Member) -> bool:
@@ -275,3 +278,27 @@ def _broken_primary_links(survey: ClusterPoll) -> Iterator[Finding]:
             summary = f"{replica} is not connected to its primary {primary}."
             advice = "If this lasts, check the replica's log, masterauth, tls-replication and the network."
         yield Finding(cause, summary, [*evidence, "It receives no writes"], advice, [replica.id])
+
+
+def closed_plain_ports(
+    survey: ClusterPoll, closed: Mapping[int, Address], asked: int | None
+) -> Iterator[Finding]:
+    """Report the plain ports, or proxy ports, of local nodes that are down.
+
+    `closed` maps a node's client port to its plain port. The one that the user has `asked` about is a problem
+    for all keys, and any other is a warning.
+    """
+    for member in survey.members.values():
+        if member.is_local and member.reading is None and (address := closed.get(member.announced.port)):
+            yield Finding(
+                "plain-port-down",
+                f"The plain port {address} refuses connections.",
+                [
+                    f"It belongs to {member}, which is down",
+                    "The plain port of any other node has the same keys",
+                ],
+                restart_advice(member.announced),
+                [member.id],
+                ALL_SLOTS if address.port == asked else 0,
+                is_warning=address.port != asked,
+            )

@@ -13,7 +13,7 @@ from shoal.cli.embedded.clock import wait_until_ok
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error, require_redis_py
 from shoal.cli.embedded.group import NodeGroup, PathName
-from shoal.cli.embedded.health import find_problem, own_entry, read_view, wait_for_replicas
+from shoal.cli.embedded.health import find_problem, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
 from shoal.cli.embedded.process import REPLY_TIMEOUT, NodeProcess
@@ -26,7 +26,7 @@ from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN
 from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
-from shoal.cli.topology.views import NodeEntry
+from shoal.cli.topology.views import NodeEntry, own_line
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 if TYPE_CHECKING:
@@ -232,7 +232,7 @@ class ClusterNodes(NodeGroup):
 
         `node` is the replica, or its primary.
         """
-        if own_entry(read_view(self._process_of(node))).is_primary:
+        if own_line(read_view(self._process_of(node))).is_primary:
             replicas = self.replicas_of(node)
             if not replicas:
                 raise Error(f"{node} has no running replica")
@@ -241,7 +241,7 @@ class ClusterNodes(NodeGroup):
         replica.call("CLUSTER", "FAILOVER")
 
         def problem() -> str:
-            is_promoted = own_entry(read_view(replica)).is_primary
+            is_promoted = own_line(read_view(replica)).is_primary
             return find_problem(self._processes) if is_promoted else f"{replica} is still a replica"
 
         wait_until_ok(problem, timeout)
@@ -262,7 +262,7 @@ class ClusterNodes(NodeGroup):
         responsive = (
             process for process in self._processes[: self._data_node_count] if process.is_responsive
         )
-        return {self._nodes[process]: own_entry(read_view(process)) for process in responsive}
+        return {self._nodes[process]: own_line(read_view(process)) for process in responsive}
 
     def _process_of(self, node: Node) -> NodeProcess:
         if node not in self.nodes:
@@ -339,7 +339,7 @@ class ClusterNodes(NodeGroup):
                 raise Error(f"it has keys in database {last}, which this cluster lacks; see plain=True")
             primaries[0].call_many(contents.definitions)
             for process in primaries:
-                owned = own_entry(read_view(process)).slot_bits
+                owned = own_line(read_view(process)).slot_bits
                 share = {
                     db: {key: command for key, command in keys.items() if owned >> key_slot(key) & 1}
                     for db, keys in contents.keys.items()

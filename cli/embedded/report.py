@@ -36,7 +36,12 @@ def describe_nodes(processes: Sequence[NodeProcess]) -> str:
 
 
 def _conditions(process: NodeProcess) -> Iterator[str]:
-    yield "running" if process.is_responsive else "paused" if process.is_running else "not running"
+    if process.is_responsive:
+        yield "running"
+    elif process.is_running:
+        yield "paused"
+    else:
+        yield "not running"
     clock = process.clock
     if clock.set_ms is not None:
         yield f"clock {'stopped at' if clock.running_since is None else 'set to'} {clock.set_ms / 1000}"

@@ -75,7 +75,8 @@ def _read_definitions(process: NodeProcess) -> _Definitions:
 def _write_definitions(process: NodeProcess, saved: _Definitions) -> None:
     present = _read_definitions(process)
     for number in {*saved, *present}:
-        found, wanted = present.get(number, []), saved.get(number, [])
+        found = present.get(number, [])
+        wanted = saved.get(number, [])
         if set(found) != set(wanted):
             indexes = [("FT.DROPINDEX", each[1]) for each in found if each[0] == "FT._RESTORE"]
             words = [("FT.DICTDEL", *each[1:]) for each in found if each[0] == "FT.DICTADD"]

@@ -91,8 +91,9 @@ class Banner:
         lines = {} if cluster.standalone else {"seeds": [",".join(map(str, seeds))]}
         ports = [extra_port(SENTINEL_PORT, cluster, cluster.directives, seed.port) for seed in seeds]
         sentinels = [str(Address(cluster.host, port)) for port in ports if port]
-        lines |= {"sentinels": [",".join(sentinels)]} if sentinels else {}
-        lines |= {"data": [str(directory)]}
+        if sentinels:
+            lines["sentinels"] = [",".join(sentinels)]
+        lines["data"] = [str(directory)]
         plain = Address(cluster.host, port) if (port := url_port(cluster, cluster.directives)) else None
         if plain:
             lines |= self._plain_lines(plain, files)

@@ -73,10 +73,13 @@ class UpRequest:
         else:
             primaries = DEFAULT_PRIMARIES
             replicas = REPLICAS_WITH_SPARE if self.durable or self.single_shard else DEFAULT_REPLICAS
-        return (
-            1 if self.single_shard else self.primaries or primaries,
-            replicas if self.replicas is None else self.replicas,
-        )
+        if self.single_shard:
+            primaries = 1
+        elif self.primaries:
+            primaries = self.primaries
+        if self.replicas is not None:
+            replicas = self.replicas
+        return primaries, replicas
 
 
 def choose_port(request: UpRequest, directory: str | None) -> int:
@@ -230,9 +233,8 @@ def require_in_effect(request: UpRequest, cluster: LocalCluster, command: Server
     """Raise CliError if the nodes of a running cluster were not started as `request` asks."""
     values = effective_values(_first_node_dir(Path(cluster.directory), cluster), ())
     has_other_directives = not are_same(command.directives, cluster.directives)
-    has_other_timeout = request.node_timeout is not None and values.get(NODE_TIMEOUT) != str(
-        request.node_timeout
-    )
+    timeout = request.node_timeout
+    has_other_timeout = timeout is not None and values.get(NODE_TIMEOUT) != str(timeout)
     has_other_host = request.host not in (None, cluster.listens_on)
     has_other_program = request.server is not None and tuple(command.program) != cluster.program
     if has_other_directives or has_other_timeout or has_other_host or has_other_program:

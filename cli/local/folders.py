@@ -31,7 +31,9 @@ def require_unused(directory: Path, ports: Iterable[int]) -> None:
 
 def require_own(directory: Path, cluster: LocalCluster) -> None:
     """Raise CliError if a failed start of an earlier version may have recorded the folders of others."""
-    for port in () if cluster.owns_folders else cluster.ports:
+    if cluster.owns_folders:
+        return
+    for port in cluster.ports:
         node_dir = node_directory(directory, port)
         storage = Storage.of(node_dir, cluster.directives)
         known = {*_node_files(node_dir, storage), *(node_dir / name for name in _OWN_FILES)}

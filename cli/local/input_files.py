@@ -70,13 +70,17 @@ def with_pinned_location(directives: Sequence[str], folder: str, place: Mapping[
     if not folder:
         return [*directives]
     reader = ConfigReader(Path(folder)).read(lines_of(directives))
-    last = {name: [value] for name, value in ({"pidfile": "", "cluster-enabled": "no"} | {**place}).items()}
-    if any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reader)):
+    pinned = {"pidfile": "", "cluster-enabled": "no", **place}
+    last = {name: [value] for name, value in pinned.items()}
+    binds_our_host = any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reader))
+    if binds_our_host:
         del last["bind"]
+    # What the user gives on the command line still wins.
     last |= {name: arguments for name, arguments in lines_of(directives) if name in last}
     for name in _READ_BY_NODES:
         file = reader.included.get(name, [""])
-        if name not in place and file[0] and file == reader.values[name]:
+        is_from_included_file = bool(file[0]) and file == reader.values[name]
+        if is_from_included_file and name not in place:
             last[name] = [str(reader.folder / file[0])]
     last["dir"] = [str(Path(place["dir"], *last["dir"]))]
     words = ["--dir", folder, *directives] if Path(folder).is_dir() else [*directives]

@@ -40,7 +40,8 @@ class LogFile:
     def __init__(self, port: int, path: Path) -> None:
         self._port = port
         self._path = path
-        self._inode = self._offset = 0
+        self._inode = 0
+        self._offset = 0
 
     def read(self, last: int | None = None) -> list[LogLine]:
         """Return the new complete lines, or the `last` of them. A missing file has none."""

@@ -99,9 +99,11 @@ def select_to_delete(directory: Path | None, port: int | None) -> LocalServer:
     choices = [server]
     if named is None and port is None:
         choices = selection.inventory.servers
-        rivals = [other for other in selection.others if other.is_running or not server.is_running]
-        rivals = [other for other in rivals if _has_default_folder(other) or not server.is_running]
-        is_sure = is_sure and not any(_last_start(other) > _last_start(server) for other in rivals)
+        rivals = selection.others
+        if server.is_running:
+            rivals = [other for other in rivals if other.is_running and _has_default_folder(other)]
+        has_newer_rival = any(_last_start(other) > _last_start(server) for other in rivals)
+        is_sure = is_sure and not has_newer_rival
     if not is_sure:
         raise CliError("nothing was deleted; say which server you mean", _choices(choices, "down --delete"))
     return server
@@ -204,7 +206,8 @@ def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:
     found = _prefer(found, lambda server: is_open(server.cluster, port))
     found = _prefer(found, lambda server: port in server.cluster.ports)
     found = _prefer(found, lambda server: _is_default_of(server, port))
-    return _prefer(_prefer(found, _is_running), _has_default_folder)
+    found = _prefer(found, _is_running)
+    return _prefer(found, _has_default_folder)
 
 
 def _prefer(servers: list[LocalServer], is_better: Callable[[LocalServer], bool]) -> list[LocalServer]:

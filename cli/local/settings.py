@@ -43,13 +43,13 @@ def durable_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
     """The directives of --durable. Raises CliError if they would not make this cluster durable."""
     if not cluster.replicas:
         raise CliError("durable mode needs replicas; leave out --replicas 0")
-    if saved := _require_setting(
-        cluster, directory, rb"cluster-durable-replicas\s+([1-9]\d*)", "durable mode"
-    ):
+    saved = _require_setting(cluster, directory, rb"cluster-durable-replicas\s+([1-9]\d*)", "durable mode")
+    if saved:
         return {"cluster-durable-replicas": saved}
-    return {"cluster-durable-replicas": str(durable_replicas(cluster.replicas))} | (
-        {} if cluster.formed else {"appendonly": "yes"}
-    )
+    settings = {"cluster-durable-replicas": str(durable_replicas(cluster.replicas))}
+    if not cluster.formed:
+        settings["appendonly"] = "yes"
+    return settings
 
 
 def single_shard_settings(cluster: LocalCluster, directory: Path) -> dict[str, str]:
@@ -60,8 +60,10 @@ def single_shard_settings(cluster: LocalCluster, directory: Path) -> dict[str, s
 
 def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, feature: str) -> str:
     """Return the value in the files of the nodes, or an empty string if they have no files yet."""
+    if not cluster.formed:
+        return ""
     value = ""
-    for port in cluster.ports if cluster.formed else ():
+    for port in cluster.ports:
         path = node_directory(directory, port) / SETTINGS_FILE
         if not path.exists():
             continue

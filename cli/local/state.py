@@ -202,10 +202,8 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
 def was_renamed(directory: Path) -> bool:
     """Whether the record was saved under another name of its folder."""
     with suppress(OSError, ValueError):
-        return read_json(directory / STATE_FILE, _parse_record).directory not in (
-            "",
-            str(directory.resolve()),
-        )
+        saved_in = read_json(directory / STATE_FILE, _parse_record).directory
+        return saved_in not in ("", str(directory.resolve()))
     return False
 
 

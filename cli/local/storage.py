@@ -87,7 +87,9 @@ def plan_switch(old: Storage, new: Storage) -> Storage | None:
                 f"with these directives, the node would ignore {before}; leave them as they were, "
                 f"or first move that file to {after} for each node"
             )
-    in_aof = (old if old.is_data_in_aof() is not None else new).is_data_in_aof()
+    in_aof = old.is_data_in_aof()
+    if in_aof is None:  # the user may have moved the files to their new names
+        in_aof = new.is_data_in_aof()
     return None if in_aof in (None, new.uses_aof) else new
 
 

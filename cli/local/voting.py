@@ -22,7 +22,9 @@ _DIRECTIVE = "cluster-replicas-vote"
 
 async def let_replicas_vote(directory: Path, cluster: LocalCluster, links: Sequence[Client]) -> None:
     """Enable `cluster-replicas-vote` if the primaries are too few for a quorum, unless the user set it."""
-    if not cluster.primaries < SAFE_PRIMARIES <= len(links):
+    has_enough_primaries = cluster.primaries >= SAFE_PRIMARIES
+    has_enough_nodes = len(links) >= SAFE_PRIMARIES
+    if has_enough_primaries or not has_enough_nodes:
         return
     for link in links:
         node_dir = node_directory(directory, link.address.port)

@@ -150,7 +150,8 @@ class Arrivals:
             exists = await self.look_up([key for key, _ in keys])
             expired_ms = time.time() * 1000 + _CLOCK_SLACK_MS
             for key, expiry_ms in keys:
-                if exists[key] or not 0 < expiry_ms <= expired_ms:
+                has_expired = 0 < expiry_ms <= expired_ms
+                if exists[key] or not has_expired:
                     found[self._target.owner_of(key), exists[key]] += 1
         return found
 
@@ -163,7 +164,8 @@ def open_arrivals(target: Target) -> Iterator[Arrivals]:
 
 def print_result(printer: Printer, text: str) -> None:
     """Print the final line, with [OK] only if there was no error."""
-    (printer.line if printer.errors else printer.ok)(text)
+    show = printer.line if printer.errors else printer.ok
+    show(text)
 
 
 async def _wait_for_room(node: Client) -> None:

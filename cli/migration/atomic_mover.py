@@ -107,8 +107,10 @@ class AtomicMover:
 
     async def _watch(self, slots: int, earlier: set[str], expected_keys: int) -> Migration:
         """Poll a migration and show its progress until it succeeds. Raise if it fails or stalls."""
-        started = healthy_at = trio.current_time()
-        keys = size = 0
+        started = trio.current_time()
+        healthy_at = started
+        keys = 0
+        size = 0
         while True:
             await _pause(started)
             migration = await self._find(self._driver, slots, earlier)

@@ -38,7 +38,8 @@ async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Pr
         for target, memory in memories.items():
             arriving = [move for move in moves if move.target == target]
             at_most = sum(memories[source].used for source in {move.source for move in arriving})
-            if not arriving or not 0 < memory.limit < memory.used + at_most:
+            may_overflow = 0 < memory.limit < memory.used + at_most
+            if not (arriving and may_overflow):
                 continue
             added = await _size_of(cluster, arriving)
             kept = memory.used - await _size_of(cluster, [move for move in moves if move.source == target])

@@ -136,7 +136,8 @@ class KeyCopier:
         """Remove the entries of keys that the source no longer has, and note those with `copies`."""
         now_ms = self._source.now_ms() + self._source.tolerance_ms
         for key in sorted(gone & copies.keys()):
-            if not 0 < copies[key].source.expiry_ms <= now_ms:
+            has_expired = 0 < copies[key].source.expiry_ms <= now_ms
+            if not has_expired:
                 self.orphans.add(key)
         self._journal.remove(gone)
 

@@ -92,7 +92,9 @@ class MemoryCheck:
             self._needed[owner] += await self._size_on(owner, source, load) - load.replaced
 
     async def _add(self, source: Client, owner: str, keys: Sequence[bytes], load: _Load) -> None:
-        sizes, present = [await _sizes(node, keys) for node in (source, self._cluster.key_connection(owner))]
+        target = self._cluster.key_connection(owner)
+        sizes = await _sizes(source, keys)
+        present = await _sizes(target, keys)
         for key, size, old_size in zip(keys, sizes, present, strict=True):
             if size and (self._replace or not old_size):
                 load.add(key, size)
@@ -107,11 +109,12 @@ class MemoryCheck:
             return load.sizes.total()
         total = 0
         for size_class, size in load.sizes.items():
-            source_bytes = target_bytes = 0
+            source_bytes = 0
+            target_bytes = 0
             for key, sample_size in load.samples[size_class].items():
                 if measured := await self._measure_sample(owner, source, key):
-                    source_bytes = source_bytes + sample_size
-                    target_bytes = target_bytes + measured
+                    source_bytes += sample_size
+                    target_bytes += measured
             total += size * target_bytes // source_bytes if source_bytes else size
         return total
 

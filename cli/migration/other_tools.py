@@ -114,10 +114,12 @@ class SlotGuard:
 
         ours = [slot for slot in slots if is_ours(slot)]
         target = next((line for line in view if line.id == route.target_id), None)
-        if len(ours) < len(slots) and (target is None or not target.is_primary or "fail" in target.flags):
+        has_lost_slots = len(ours) < len(slots)
+        has_lost_target = target is None or not target.is_primary or "fail" in target.flags
+        if has_lost_slots and has_lost_target:
             raise UnavailableError(f"{route.target.address} is not a primary any more, or does not answer")
         self.taken.update(set(slots).difference(ours))
-        self.other_tool_active |= bool(source.importing) or len(ours) < len(slots)
+        self.other_tool_active |= bool(source.importing) or has_lost_slots
         return ours
 
 

@@ -136,9 +136,9 @@ class PlanRunner:
                     if moves is not None and not running and all_serve:
                         await self._close_moved(view, {slot for slots in left.values() for slot in slots})
                         # The nodes may have finished a migration while we could not watch it.
-                        self.slots_moved += sum(map(len, left.values())) - sum(
-                            len(move.slots) for move in moves
-                        )
+                        left_before = sum(map(len, left.values()))
+                        left_now = sum(len(move.slots) for move in moves)
+                        self.slots_moved += left_before - left_now
                         return moves
                 except (UnavailableError, ReplyError):
                     pass  # another node is failing or restarting
@@ -199,15 +199,7 @@ def moves_left(
     owners = {slot: ids[0] for slot, ids in now.owners().items() if len(ids) == 1}
     routes: dict[tuple[str, str], list[int]] = {}
     for target, slots in remaining.items():
-        successor = target
-        if target not in {node.id for node in now.primaries}:
-            had = [slot for node in before.nodes if node.id == target for slot in node.slots]
-            successors = {owners.get(slot, "") for slot in had}
-            if not had:
-                successors = {node.id for node in before.replicas_of(target)} & {
-                    node.id for node in now.primaries
-                }
-            successor = successors.pop() if len(successors) == 1 else ""
+        successor = _current_primary(target, before, now, owners)
         if slots and not (successor and owners.keys() >= set(slots)):
             return None
         for slot in sorted(slots):
@@ -215,6 +207,19 @@ def moves_left(
     return [
         Move(source, target, tuple(slots)) for (source, target), slots in routes.items() if source != target
     ]
+
+
+def _current_primary(target: str, before: Topology, now: Topology, owners: Mapping[int, str]) -> str:
+    """Return the ID of a move's target, or of the node that has replaced it. Empty if that is unclear."""
+    primaries = {node.id for node in now.primaries}
+    if target in primaries:
+        return target
+    former_slots = [slot for node in before.nodes if node.id == target for slot in node.slots]
+    if former_slots:
+        successors = {owners.get(slot, "") for slot in former_slots}
+    else:
+        successors = primaries & {node.id for node in before.replicas_of(target)}
+    return successors.pop() if len(successors) == 1 else ""
 
 
 def _report_taken(view: Topology, slots: Collection[int], printer: Printer) -> None:

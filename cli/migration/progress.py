@@ -35,8 +35,11 @@ class PlainProgress:
     def __init__(self, printer: Printer, verb: str) -> None:
         self._printer = printer
         self._verb = verb
-        self._started = self._printed = time.monotonic()
-        self._keys = self._all_keys = self._bytes = 0
+        self._started = time.monotonic()
+        self._printed = self._started
+        self._keys = 0
+        self._all_keys = 0
+        self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
         self._all_keys += keys
@@ -79,7 +82,11 @@ class BarProgress:
         self._bar: RichProgress | None = None
         self._task: TaskID | None = None
         self._started = 0.0
-        self._slots = self._all_slots = self._keys = self._all_keys = self._bytes = 0
+        self._slots = 0
+        self._all_slots = 0
+        self._keys = 0
+        self._all_keys = 0
+        self._bytes = 0
 
     def begin(self, slots: int, keys: int) -> None:
         from rich.progress import BarColumn, TextColumn, TimeRemainingColumn

@@ -71,7 +71,8 @@ class ReplyParser:
             whole = self._place(value)
             if not isinstance(whole, _Incomplete):
                 replies.append(whole)
-                self._spent_bytes = self._spent_elements = 0
+                self._spent_bytes = 0
+                self._spent_elements = 0
         del self._buffer[: self._at]
         self._searched = max(self._searched - self._at, 0)
         self._at = 0

@@ -108,7 +108,8 @@ class Reader:
         round_trip = time.time() - started
         if isinstance(info, ReplyError) and info.code == "ERR":  # before Redis 7, INFO takes one section
             (info,) = await self._requests.send(("INFO", "all"))
-        if not isinstance(needed := others[0] if is_cluster else info, bytes):
+        needed = others[0] if is_cluster else info
+        if not isinstance(needed, bytes):
             # A standalone server that refuses INFO was taken for a cluster node, so that error comes first.
             errors = (each for each in (info, needed) if isinstance(each, ReplyError))
             raise next(errors, CliError(f"{self._address} answered with something other than text"))
@@ -136,7 +137,8 @@ class Reader:
             reading.events = await self._read_events()
         if reading.node.is_primary:
             jobs = await self._ask(Dialect.VALKEY.value)
-            jobs = await self._ask(Dialect.REDIS.value) if jobs is None else jobs
+            if jobs is None:
+                jobs = await self._ask(Dialect.REDIS.value)
             reading.migrations = [parse_migration(as_list(job)) for job in as_list(jobs)]
 
     async def _read_events(self) -> list[NodeEvent] | None:

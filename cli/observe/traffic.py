@@ -47,7 +47,12 @@ def _parse_session(session: dict[bytes, Reply]) -> list[HotKey] | None:
     if not session[b"tracking-active"]:
         return None
     seconds = max(as_number(session.get(b"collection-duration-ms")), 1) / 1000
-    metric, unit = (b"by-cpu-time-us", "µs/s") if b"by-cpu-time-us" in session else (b"by-net-bytes", "B/s")
+    if b"by-cpu-time-us" in session:
+        metric = b"by-cpu-time-us"
+        unit = "µs/s"
+    else:
+        metric = b"by-net-bytes"
+        unit = "B/s"
     totals = as_map(session.get(metric))
     return [HotKey(name, as_number(total) / seconds, unit) for name, total in totals.items()]
 

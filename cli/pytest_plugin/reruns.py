@@ -142,7 +142,8 @@ class RepeatableTest:
         ):
             if self._is_set_up:
                 self._tear_down()
-            run = self._current = Run()
+            run = Run()
+            self._current = run
             if self._set_up().passed:
                 with self.calling(injection):
                     report = self._phase("call")

@@ -15,9 +15,15 @@ import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
-from shoal.cli.embedded.group import NodeGroup, adjust, is_started, reset_between_tests, start_while
+from shoal.cli.embedded.group import (
+    NodeGroup,
+    adjust,
+    is_started,
+    processes_of,
+    reset_between_tests,
+    start_while,
+)
 from shoal.cli.pytest_plugin.marker import Marker, read_marker
-from shoal.cli.pytest_plugin.missed_faults import is_manipulated, object_to, recording
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 if TYPE_CHECKING:
@@ -47,7 +53,8 @@ class Pool(Generic[Group]):
         if marker not in self._running:
             group = self._create(marker)
             start_while(group, meanwhile)
-            self._running[marker] = self._current = group
+            self._running[marker] = group
+            self._current = group
             self._is_cleared = True
         return self._running[marker]
 
@@ -276,3 +283,33 @@ def _parse_directives(lines: Iterable[str]) -> Config:
             )
         directives[name] = values
     return directives
+
+
+@contextmanager
+def recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ...]]]]:
+    """The `record` of each. Its start does not count as a manipulation."""
+    with ExitStack() as blocks:
+        lists = []
+        for group in services:
+            was_manipulated = is_manipulated(group)
+            lists.append(blocks.enter_context(group.record()))
+            for process in processes_of(group):
+                process.is_manipulated = was_manipulated
+        yield lists
+
+
+def is_manipulated(group: NodeGroup) -> bool:
+    return any(process.is_manipulated for process in processes_of(group))
+
+
+def object_to(item: pytest.Item, fixture: str, group: NodeGroup, *, is_marked: bool) -> None:
+    """Fail only if no client can have met the fault. Otherwise the test may use two servers on purpose."""
+    cure = (
+        "Its marker starts another server; put directives in shoal_config instead."
+        if is_marked
+        else f"Use --shoal-env=NAME={fixture}."
+    )
+    text = f"The test acts on {fixture}, but its application uses the server of --shoal-env or --shoal-port."
+    if not any(process.is_address_known for process in processes_of(group)):
+        pytest.fail(f"{text} {cure}", pytrace=False)
+    item.warn(pytest.PytestWarning(f"{text} {cure}"))

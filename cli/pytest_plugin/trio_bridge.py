@@ -20,7 +20,8 @@ from shoal.cli.embedded.threads import wait_for
 
 @contextmanager
 def bridged(client: Redis) -> Iterator[Redis]:
-    loop, finished = asyncio.new_event_loop(), asyncio.Event()
+    loop = asyncio.new_event_loop()
+    finished = asyncio.Event()
 
     def serve() -> None:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:

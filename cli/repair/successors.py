@@ -74,8 +74,10 @@ def _holders(view: Topology, counts: KeyCounts, slots: Iterable[int]) -> set[str
 
 def parse_shards(reply: Reply) -> Shards:
     """Extract each shard's node ids from a CLUSTER SHARDS reply. Errors and malformed parts give none."""
+    if not isinstance(reply, list):
+        return []
     shards: list[frozenset[str]] = []
-    for shard in reply if isinstance(reply, list) else ():
+    for shard in reply:
         nodes = shard[3] if isinstance(shard, list) and len(shard) > 3 else None
         ids = [
             node[1].decode("ascii", "replace")

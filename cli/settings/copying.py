@@ -110,7 +110,7 @@ class Copier:
                 values = f"{shown(own[name])} -> {shown(wanted[name])}" if may_show(name) else "copied"
                 self.printer.line(f"   {name}: {values}")
         self._warn_kept(kept, "CONFIG SET")
-        if own.get("appendonly") != wanted.get("appendonly") == b"yes":
+        if wanted.get("appendonly") == b"yes" and own.get("appendonly") != b"yes":
             await self._wait_for_aof()
 
     async def copy_users(self, catalog: Catalog, login: Credentials, credentials: Credentials) -> None:
@@ -137,13 +137,12 @@ class Copier:
             if old and self.keeps_choices and not self._is_unconfigured(old, wanted):
                 kept.append(subject)
                 continue
-            if name == current != _user_name(credentials):
+            if name == current and current != _user_name(credentials):
                 async with connected(self.link.address, credentials):
-                    pass
+                    pass  # this raises unless the tool's next login works
             if await self._change("users", subject, self._user_commands(name, new)):
-                self.printer.line(
-                    f"   {subject}: {'deleted' if not new else 'replaced' if old else 'created'}"
-                )
+                written = "replaced" if old else "created"
+                self.printer.line(f"   {subject}: {written if new else 'deleted'}")
         self._warn_kept(kept, "ACL SETUSER or ACL DELUSER")
 
     def _is_unconfigured(self, user: User, wanted: Mapping[bytes, User]) -> bool:

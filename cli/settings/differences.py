@@ -150,7 +150,9 @@ class Comparison:
         shards: dict[str, list[LiveNode]] = {}
         for node in writers:
             shards.setdefault(node.line.primary_id or node.id, []).append(node)
-        for nodes in shards.values() if len(limited) == len(writers) else [writers]:
+        all_have_limit = len(limited) == len(writers)
+        must_match = list(shards.values()) if all_have_limit else [writers]
+        for nodes in must_match:
             yield self._directive("eviction", "maxmemory", nodes)
         yield self._directive("eviction", "maxmemory-policy", writers)
 

@@ -54,7 +54,8 @@ def find_big_keys(
     total = max(sum(client.call("DBSIZE").integer for client in clients), 1)
     units = {kind: "bytes" if by_memory else unit for kind, (_, unit) in _SIZES.items()}
     tallies = {kind: _Tally(unit) for kind, unit in units.items() if kind != "array"}  # few servers have them
-    sampled = name_bytes = 0
+    sampled = 0
+    name_bytes = 0
     steps = ((client, keys) for client in clients for keys in client.scan(*options))
     for number, (client, keys) in enumerate(steps, 1):
         progress = f"[{100 * sampled / total:05.2f}%]"

@@ -46,7 +46,8 @@ class Session:
         self._names_node = bool(options.seeds)
         apply_target_seeds(options)
         server = None if options.seeds else select_to_connect()
-        self._local = local = server.cluster if server else None
+        local = server.cluster if server else None
+        self._local = local
         if local is None and not options.seeds:
             options.seeds = [_DEFAULT_ADDRESS]
             self._names_node = True
@@ -64,7 +65,8 @@ class Session:
         self.uses_plain_port = False
         self._is_in_transaction = False
         self._greetings: dict[bytes, Command] = {}
-        if password := ask_password("") if options.askpass else options.password:
+        password = ask_password("") if options.askpass else options.password
+        if password:
             self._greetings[b"AUTH"] = (
                 ("AUTH", options.user, password) if options.user else ("AUTH", password)
             )

@@ -30,7 +30,8 @@ def find_conflict(host: str, port: int) -> str | None:
     bound = _bind(host, port)
     if bound is None:
         return host
-    for address in _LOOPBACK if bound in _REACHED_AS_LOCALHOST else (bound,):
+    addresses = _LOOPBACK if bound in _REACHED_AS_LOCALHOST else (bound,)
+    for address in addresses:
         with suppress(OSError):  # the machine has no IPv6
             if _bind(address, port) is None or _accepts_connections(address, port):
                 return address

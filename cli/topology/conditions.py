@@ -37,6 +37,10 @@ class Condition(NamedTuple):
         return self.stops not in ("rollout", "upkeep")
 
     @property
+    def is_background_only(self) -> bool:
+        return self.stops == "upkeep"
+
+    @property
     def is_outage(self) -> bool:
         """Whether a primary with this condition serves no keys, or completes no writes."""
         return self.stops_clients and self.code not in _CONFIGURED_LIMITS

@@ -39,8 +39,9 @@ def homes_among(view: Topology, slots: Iterable[int]) -> dict[int, int]:
 def keys_by_home_slot(node: LiveNode) -> Counter[int]:
     """The keys that CLUSTER COUNTKEYSINSLOT leaves out, by the slot with which they move."""
     counts = Counter[int]()
-    for number, keys in node.other_databases.items() if node.has_whole_databases else ():
-        counts[home_slot(number)] += keys
+    if node.has_whole_databases:
+        for number, keys in node.other_databases.items():
+            counts[home_slot(number)] += keys
     return counts
 
 

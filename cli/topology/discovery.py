@@ -215,7 +215,8 @@ class Cluster:
                 self._endpoint_type = parse_endpoint_type(slots)
             if connected is None and await _leads_to_several(address, node.view):
                 # Later connections, such as that for a snapshot, must reach the same node.
-                self._pinned_seed = link.address = Address(link.peer_ip, address.port)
+                link.address = Address(link.peer_ip, address.port)
+                self._pinned_seed = link.address
             return replace(node, address=link.address), link
         except BaseException:
             if connected is None:

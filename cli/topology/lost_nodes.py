@@ -39,8 +39,11 @@ def find_replacements(nodes: Sequence[LiveNode]) -> Replacements | None:
     newcomers = [node for node in nodes if node.id not in known]
     missing = [line for line in member.view if line.id in known - given]
     is_related = all(_is_empty(node) or _known_ids(node) & known for node in newcomers)
-    has_begun = member.has_single_shard_directive and len(known) > 1
-    if is_related and len(newcomers) <= len(missing) and len(known) > 1 and (newcomers or has_begun):
+    is_cluster = len(known) > 1
+    each_replaces_one = len(newcomers) <= len(missing)
+    # In a single shard, an empty node may have rejoined by itself so far that `member` knows it.
+    may_be_rejoining = bool(newcomers) or member.has_single_shard_directive
+    if is_cluster and is_related and each_replaces_one and may_be_rejoining:
         return Replacements(member, newcomers, missing)
     return None
 

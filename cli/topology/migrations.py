@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from enum import Enum
 
@@ -14,8 +13,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_list
-from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cli.topology.views import parse_slot_ranges
 
 _POLL_SECONDS = 0.05
 
@@ -77,10 +75,9 @@ def parse_migration(entry: list[Reply]) -> Migration:
     def number(name: bytes) -> int:
         return value if isinstance(value := fields.get(name), int) else 0
 
-    pairs = re.findall(r"([0-9]{1,5})-([0-9]{1,5})", text(b"slot_ranges", b"slots"))
     return Migration(
         name=text(b"name", b"id"),
-        slots=ranges_to_bits((int(a), int(b)) for a, b in pairs if int(a) <= int(b) < SLOT_COUNT),
+        slots=parse_slot_ranges(text(b"slot_ranges", b"slots")),
         source=text(b"source_node", b"source"),
         target=text(b"target_node", b"dest"),
         state=text(b"state"),
@@ -98,6 +95,7 @@ async def running_migrations(cluster: Cluster) -> list[Migration]:
         return [] if dialect is None else await read_migrations(node, dialect)
 
     lists = await for_each([cluster.connection(node.id) for node in cluster.view.primaries], read)
+    # Both ends list a migration. The one with an error message sorts last, and is kept.
     running = sorted(
         (each for found in lists for each in found if each.is_running), key=lambda each: each.message
     )

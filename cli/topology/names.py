@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import Namespace
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -11,6 +12,8 @@ from shoal.cli.network.client import Credentials, connected, resolve
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.peers import read_peers
 from shoal.cli.topology.views import NodeEntry
+
+_NODE_OPTIONS = ("from", "to", "primary_id", "node")
 
 
 class NodeNames:
@@ -67,3 +70,13 @@ class NodeNames:
             if any(line.id == node.id for line in self._view):
                 return node.id
         return None
+
+
+async def resolve_node_options(options: Namespace, credentials: Credentials) -> None:
+    """Translate the node names in options such as `--to`, before the command runs."""
+    names = NodeNames(options.seed, credentials)
+    for option in _NODE_OPTIONS:
+        if isinstance(value := getattr(options, option, None), str):
+            setattr(options, option, await names.translate_list(value))
+    if "weight" in options:
+        options.weight = [(await names.translate(node), weight) for node, weight in options.weight]

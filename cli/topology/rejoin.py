@@ -37,9 +37,8 @@ async def wait_for_newcomers(links: Links, replacements: Replacements) -> None:
 
     The members may have to be reconnected first. The empty nodes get no MEET: they decide by themselves.
     """
-    deadline = trio.current_time() + (
-        NEWCOMER_TIMEOUT if replacements.member.has_single_shard_directive else 0
-    )
+    timeout = NEWCOMER_TIMEOUT if replacements.member.has_single_shard_directive else 0
+    deadline = trio.current_time() + timeout
     last_met: dict[tuple[Address, Address], float] = {}
     while not await are_one_cluster(links):
         if trio.current_time() >= deadline:

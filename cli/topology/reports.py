@@ -80,10 +80,12 @@ def _report_owners(health: Health, printer: Printer) -> None:
 
 def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "") -> None:
     """Print a node in redis-cli's format."""
-    labels = ("M", "master", "S", "slave") if printer.mimics_redis_cli else ("P", "primary", "R", "replica")
-    kind, role = labels[:2] if node.line.is_primary else labels[2:]
+    role = "primary" if node.line.is_primary else "replica"
+    if printer.mimics_redis_cli:
+        role = _REDIS_CLI_NOUNS[role]
+    initial = role[0].upper()
     slots = _amount(node.slot_count, "slot", printer)
-    printer.line(f"{indent}{kind}: {node.id} {node.address}")
+    printer.line(f"{indent}{initial}: {node.id} {node.address}")
     printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({slots}) {role}")
     replicas = len(view.replicas_of(node.id))
     if node.is_witness:
@@ -104,7 +106,8 @@ def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> No
         printer.line(f"{node.address} ({node.id[:8]}...) -> {columns}.")
     keys = sum(node.keys for node in primaries)
     total = f"{_amount(keys, 'key', printer)} in {_amount(len(primaries), 'primary', printer)}."
-    printer.ok(total) if whole else printer.line(total)
+    show = printer.ok if whole else printer.line
+    show(total)
     printer.line(f"{keys / SLOT_COUNT:.2f} keys per slot on average.")
 
 

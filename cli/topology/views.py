@@ -237,7 +237,9 @@ class LiveNode:
 
     @property
     def role(self) -> str:
-        return "witness" if self.is_witness else "primary" if self.is_primary else "replica"
+        if self.is_witness:
+            return "witness"
+        return "primary" if self.is_primary else "replica"
 
     @property
     def has_single_shard_directive(self) -> bool:
@@ -407,7 +409,8 @@ class Topology:
     @property
     def contested_bits(self) -> int:
         """The slot set that several primaries claim."""
-        claimed = contested = 0
+        claimed = 0
+        contested = 0
         for node in self.primaries:
             contested |= claimed & node.line.slot_bits
             claimed |= node.line.slot_bits

@@ -75,14 +75,20 @@ def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
         return wipe if fault.kind is FaultKind.WIPE else _during(_prepare_layout(testbed, fault), wipe, fault)
     if fault.kind is FaultKind.PAUSE:
         return Injection(f"pause {victim}", partial(_pause, node, fault.seconds))
-    peers, others = (shard, "its shard") if fault.is_within_shard and replicas else (testbed.nodes, "all")
+    is_within_shard = fault.is_within_shard and bool(replicas)
+    peers = shard if is_within_shard else testbed.nodes
+    others = "its shard" if is_within_shard else "all"
     outbound = [(node.source_ip, peer.source_ip) for peer in peers]
     inbound = [(peer.source_ip, node.source_ip) for peer in peers]
     if fault.kind is FaultKind.CUT:
         arrow = "<->"
         directions = outbound + inbound
+    elif fault.is_outbound:
+        arrow = "->"
+        directions = outbound
     else:
-        arrow, directions = ("->", outbound) if fault.is_outbound else ("<-", inbound)
+        arrow = "<-"
+        directions = inbound
     return Injection(f"cut {victim} {arrow} {others}", partial(_cut, testbed, directions, fault.seconds))
 
 

@@ -25,8 +25,9 @@ from shoal.cluster.slots import key_slot
 _BATCH_KEYS = 32
 _RESIDENT_TAGS = 512
 """Enough to leave some in each shard that are not near a client's slot."""
-_TRICKLE_KEYS, _TRICKLE_SECONDS = 2, 0.2
-"""The writes to each hash tag during the faults."""
+_TRICKLE_SECONDS = 0.2
+_TRICKLE_KEYS = 2
+"""How many keys each hash tag gets in that time, during the faults."""
 
 
 class FullNodes:

@@ -54,8 +54,11 @@ class Operation:
 
     def commands(self) -> list[tuple[bytes, ...]]:
         """Return the commands to send as one pipeline."""
-        name, arguments = (b"RPUSH", [self.value]) if self.request.is_write else (b"LRANGE", [b"0", b"-1"])
-        commands = [(name, key, *arguments) for key in self.request.keys]
+        commands: list[tuple[bytes, ...]]
+        if self.request.is_write:
+            commands = [(b"RPUSH", key, self.value) for key in self.request.keys]
+        else:
+            commands = [(b"LRANGE", key, b"0", b"-1") for key in self.request.keys]
         return commands if len(commands) == 1 else [(b"MULTI",), *commands, (b"EXEC",)]
 
     def __str__(self) -> str:

@@ -121,7 +121,9 @@ class Round:
 
     def incident_of(self, finding: Finding) -> Incident | None:
         """Return the fault that was in progress during the affected operation, or else the next fault."""
-        for incident in self.incidents if finding.operations else ():
+        if not finding.operations:
+            return None
+        for incident in self.incidents:
             if incident.recovered is None or finding.operations[0].invoked <= incident.recovered:
                 return incident
         return None

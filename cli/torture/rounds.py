@@ -56,16 +56,13 @@ async def run_round(
         def clock() -> float:
             return trio.current_time() - origin
 
+        fillers = [partial(full_nodes.keep_writing, tag) for tag in settings.tags] if full_nodes else []
         async with running_clients(testbed, result.history, seed, clock):
             with _recording_problems(result):
                 await first_of(
                     lambda: _inject_faults(testbed, result, clock, announce, full_nodes),
                     lambda: _measure_stalls(result),
-                    *(
-                        partial(full_nodes.keep_writing, tag)
-                        for tag in settings.tags
-                        if full_nodes is not None
-                    ),
+                    *fillers,
                 )
         result.seconds = clock()
         result.final = dict.fromkeys(result.history.used_keys())

@@ -33,9 +33,15 @@ async def measure(node: Node, view: Topology, now: float) -> Footprint:
     async with connected(node.address, NO_LOGIN) as link:
         info = parse_info(expect_text(await link.call("INFO", "server", "memory")))
     (live,) = (each for each in view.nodes if each.line.port == node.announced.port)
+    if live.line.slot_bits:
+        role = "primary"
+    elif live.is_primary:
+        role = "spare"
+    else:
+        role = "replica"
     return Footprint(
         time=round(now, 3),
-        role="primary" if live.line.slot_bits else "spare" if live.is_primary else "replica",
+        role=role,
         resident_bytes=int(info["used_memory_rss"]),
         data_bytes=int(info["used_memory_dataset"]) + int(info["mem_replication_backlog"]),
         descriptors=_count_descriptors(int(info["process_id"])),

@@ -29,7 +29,14 @@ def load_tool() -> Main:
     """The tool imports each command on first use. These bring most of what the others need."""
     from shoal.cli.main import main
 
-    for name in ("running", "seeds", "node_names", "commands.up", "commands.local_node", "commands.scale"):
+    for name in (
+        "running",
+        "seeds",
+        "topology.names",
+        "commands.up",
+        "commands.local_node",
+        "commands.scale",
+    ):
         import_module(f"shoal.cli.{name}")
     gc.freeze()  # a collection would write to every object, and so copy all pages
     return main

@@ -17,8 +17,8 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
 from shoal.cli.network.addresses import is_ip
 from shoal.cli.network.client import Credentials
-from shoal.cli.node_names import resolve_node_options
 from shoal.cli.observe import observer, reader
+from shoal.cli.topology.names import resolve_node_options
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.network import Address
 from tests.sim.nodes.node import Node
