@@ -159,12 +159,14 @@ class _Source:
         return b""
 
     async def is_busy(self) -> bool:
+        """Whether a running BGSAVE or AOF rewrite would delay this primary's snapshot."""
         await self._link.call_many([("PING",)])  # or the server's `timeout` could close it
         info = parse_info(expect_text(await self._control.call("INFO", "persistence")))
         running = (info.get("rdb_bgsave_in_progress"), info.get("aof_rewrite_in_progress"))
         return self._needs_idle and "1" in running
 
     async def note_unpauses(self) -> None:
+        """Remember the statistics of CLIENT UNPAUSE, for `check_not_unpaused`."""
         self._unpauses = await _read_unpauses(self._control)
 
     async def check_not_unpaused(self) -> None:
@@ -212,6 +214,7 @@ class _Source:
         self._received = beginning.received
 
     async def _renew(self) -> NoReturn:
+        """Extend the write pause until cancelled. Raises MomentMissedError after a gap or a timeout."""
         deadline = trio.current_time() + _RENEWAL_SECONDS
         while trio.current_time() < deadline:
             await trio.sleep(self._lease / 4)

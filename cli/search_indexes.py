@@ -204,6 +204,7 @@ class IndexCopier:
                     self._failures[name] = str(reply)
 
     async def copy_from_server(self, source: Client, credentials: Credentials, database: int = 0) -> None:
+        """Copy all definitions and dictionaries from the source of an import, Shoal or Redis."""
         try:
             definitions = await read_definitions(source)
         except ReplyError:

@@ -1,8 +1,4 @@
-"""Choose the seed: the node from which a command discovers the cluster.
-
-A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
-support.
-"""
+"""Choose the seed: the node from which a command discovers the cluster."""
 
 from __future__ import annotations
 
@@ -21,9 +17,10 @@ from shoal.cli.topology.client_ports import client_port_address
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
-    """Return the client port of a reachable node, by default of the local cluster.
+    """Return the `port` or `tls-port` of a reachable node, by default of the local cluster.
 
-    A plain port is translated here, so that no command needs to know about proxies.
+    A plain port, the proxy for clients without cluster support, is translated here, so that no command needs
+    to know about it.
     """
     seed = await _first_reachable(given or _find_local(), credentials)
     return await client_port_address(seed, credentials) if given else seed

@@ -34,6 +34,7 @@ def has_certificate_options(options: Namespace) -> bool:
 
 
 def _given(options: Namespace) -> TlsOptions:
+    """Collect the certificate options from the command line."""
     return TlsOptions(**{field.name: getattr(options, field.name) for field in fields(TlsOptions)})
 
 

@@ -1,12 +1,12 @@
 """One module per `shoal` command, named after it (`import` is import_keys.py).
 
-- Local cluster: up, down, status, and local_node for stop, kill, pause, resume and restart.
-- Membership: create, add_node, del_node.
+- Local cluster: up, down, ls, status, logs, scale, and local_node for stop, kill, pause, resume and restart.
+- Membership: create, add_node, del_node, failover.
 - Slots: reshard, rebalance, fix.
 - All nodes: check, info, call, set_timeout.
 - Watching: dashboard, top, events, why.
 - Data: import_keys, backup, restore, check_rdb, check_aof.
 
-Each has a `run_*` function that returns the exit status. Start with check.py, a short and typical one.
-Commands may import the other packages of `shoal.cli`, but not each other.
+Each has a `run_*` function that returns the exit status. Start with info.py, a short and typical one.
+Commands may import the other packages of `shoal.cli`. Only scale.py runs other commands.
 """

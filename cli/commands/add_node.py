@@ -109,6 +109,7 @@ async def run_add_node(
 
 
 def _lets_nodes_join(view: Topology) -> bool:
+    """Whether empty nodes may join this cluster by themselves, even while this command runs."""
     return view.single_shard is not None or view.nodes[0].keeps_layout
 
 
@@ -130,6 +131,7 @@ async def _read_new_node(view: Topology, link: Client) -> LiveNode:
 
 
 def _is_spare_of(view: Topology, node: LiveNode) -> bool:
+    """Whether the node has joined this self-managing cluster already, and has no role yet."""
     is_member = node.keeps_layout and node.state.get("cluster_id") == view.nodes[0].state.get("cluster_id")
     is_empty = not (node.line.ranges or node.keys or view.replicas_of(node.id))
     return is_member and node.line.is_primary and is_empty

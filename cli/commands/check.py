@@ -1,8 +1,4 @@
-"""`shoal check`: report whether the nodes agree and all slots are covered, closed and served.
-
-A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
-only background work.
-"""
+"""`shoal check`: report whether the nodes agree and all slots are covered, closed and served."""
 
 from __future__ import annotations
 

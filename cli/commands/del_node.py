@@ -95,6 +95,7 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
 
 
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
+    """Raise CliError if an unreachable node still has slots or replicas."""
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
     if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
         refuse_if_running(cluster.view, [lost.line.id])

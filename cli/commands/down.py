@@ -52,7 +52,7 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
 async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> int:
     """Kill nodes whose folder is gone, but only with --delete.
 
-    These nodes have the only copy of their data. No file is deleted, because no record lists them.
+    These nodes have the only copy of their data. No file is deleted, because no cluster.json lists them.
     """
     if not delete:
         raise server.explain_loss()

@@ -55,6 +55,7 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
 
 
 def _gaps(survey: ClusterPoll) -> list[str]:
+    """Say whose events are missing from the list."""
     gaps = [f"{member} does not answer." for member in survey.members.values() if member.reading is None]
     if without := [member for member, reading in survey.live.items() if reading.events is None]:
         gaps.append(f"No past events from {listing(without)}. --follow shows what changes.")

@@ -145,6 +145,7 @@ async def _wait_for_bus_links(cluster: Cluster, replica_id: str, deadline: float
 
 
 def _are_links_ready(view: Topology, replica_id: str) -> bool:
+    """Whether the replica and all primaries are connected both ways, with no handshake pending."""
     if any("handshake" in line.flags for node in view.nodes for line in node.view):
         return False
     links = {(node.id, line.id) for node in view.nodes for line in node.view if line.connected}
@@ -254,7 +255,7 @@ def _is_link_down(replication: Mapping[str, str]) -> bool:
 
 
 def _durable_marker(replication: Mapping[str, str]) -> int:
-    """Return a replica's position in durable mode, which outlasts a restart. Otherwise it is 0."""
+    """Return how far a replica's durable writes go. Unlike its offset, that outlasts a restart."""
     marker = replication.get("durable_marker", "")
     return int(marker[:20]) if marker.isdecimal() else 0
 

@@ -173,6 +173,7 @@ def _needs_new_consent(repairs: Sequence[Repair], *, yes: bool) -> bool:
 
 
 async def _report_kept_strays(cluster: Cluster, left: Sequence[Repair], printer: Printer) -> None:
+    """Name the keys outside their owner that a repair with --erase-stray-keys has left alone."""
     if names := await name_strays(cluster, [repair for repair in left if repair.discards]):
         printer.warning(
             f"These keys are still outside their slot's owner, and may be the only copies: {names}. "
@@ -202,6 +203,7 @@ async def _warn_of_strays(
 
 
 async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recovery:
+    """Plan and print which replicas take over and which nodes are forgotten, for a forced repair."""
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
     await lost_nodes.require_down(cluster)
     recovery = await lost_nodes.plan_recovery(cluster)

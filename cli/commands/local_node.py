@@ -1,7 +1,4 @@
-"""`shoal stop`, `kill`, `pause`, `resume` and `restart`: act on one node of a local cluster.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""`shoal stop`, `kill`, `pause`, `resume` and `restart`: act on one node of a local cluster."""
 
 from __future__ import annotations
 
@@ -67,6 +64,7 @@ async def run_on_node(
 
 
 async def _find_node(cluster: LocalCluster, node: Address) -> int:
+    """Return the `port` of the node that an address means, which may be that of its proxy."""
     if not cluster.formed:
         raise CliError(f"the {cluster.kind} has not finished its first start; run shoal up")
     own = await resolve(cluster.host) | {LOCAL_HOST}  # a port alone has this host
@@ -76,7 +74,7 @@ async def _find_node(cluster: LocalCluster, node: Address) -> int:
 
 
 def _node_of_database(action: str, directory: Path, cluster: LocalCluster, database: int) -> int:
-    """Return the port of a database's primary.
+    """Return the port of the primary that has a database above 0, for a URL that names one.
 
     `resume` and `restart` undo a fault, so they prefer a former primary that is still paused or down.
     """

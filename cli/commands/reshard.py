@@ -1,7 +1,4 @@
-"""`shoal reshard`: move slots and their keys to one node.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""`shoal reshard`: move slots and their keys to one node."""
 
 from __future__ import annotations
 
@@ -44,7 +41,7 @@ async def run_reshard(
     dry_run: bool,
     yes: bool,
 ) -> int:
-    """Move `count` slots, the slots in `ranges` or the home slots of `databases` to one node from others."""
+    """Move `count` slots, those in `ranges`, or those that take `databases` along, to one node."""
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view

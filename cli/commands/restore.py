@@ -2,8 +2,6 @@
 
 A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
 through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -115,6 +113,7 @@ class Choice(NamedTuple):
 
 
 def _choose(source: int | None, target: int | None) -> Choice | None:
+    """Pair the two database numbers. One alone counts for both sides, and none means all databases."""
     numbers = [each for each in (source, target) if each is not None]
     return Choice(numbers[0], numbers[-1]) if numbers else None
 
@@ -222,7 +221,7 @@ class Part(NamedTuple):
 def _slots_in(database: int, wanted: int) -> int:
     """Return the slot set to restore from a database.
 
-    A database above 0 moves and fails over as a whole, so its home slot decides for all of its keys.
+    A database above 0 moves and fails over as a whole, with one slot. That slot decides for all of its keys.
     """
     if database == 0:
         return wanted
@@ -332,6 +331,7 @@ class Restorer:
         await self.rules.copy(split, set(self.conflicts))
 
     async def _copy_keys(self, source: BlockingClient, link: Client, database: int, slots: int) -> None:
+        """Copy the selected database's keys in `slots`, dumped in the format that each owner reads."""
         owners = self._cluster.key_owners()
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
             for owner, names in by_owner(keys, owners, slots).items():

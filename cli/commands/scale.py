@@ -218,6 +218,7 @@ class Scaler:
                 expect_ok(await cluster.connection(node.id).call(*command), "changing the layout")
 
     async def set_voters(self) -> None:
+        """Let the replicas vote, if too few primaries are left for a quorum."""
         async with self.open() as cluster:
             links = [cluster.connection(node.id) for node in cluster.view.nodes]
             await let_replicas_vote(self.directory, require_state(self.directory), links)

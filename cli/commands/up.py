@@ -1,8 +1,4 @@
-"""`shoal up`: start a cluster or a standalone server on this machine.
-
-The *members* are the nodes that have not been removed from the cluster. A cluster is *formed* once its first
-start has succeeded.
-"""
+"""`shoal up`: start a cluster or a standalone server on this machine."""
 
 from __future__ import annotations
 
@@ -127,6 +123,7 @@ def _assign_addresses(
 def _explain_settings(
     request: UpRequest, cluster: LocalCluster, command: ServerCommand, printer: Printer
 ) -> None:
+    """Print the directives of this start, and warn of settings that may surprise the user."""
     if command.directives:
         printer.line(f"directives {shlex.join(without_secrets(command.directives))}")
     if names := overridden(command.directives, command.include_folder):
@@ -144,7 +141,7 @@ def _explain_settings(
 def _reserved(directory: Path) -> Iterator[None]:
     """Lock the directory, even a new one, so that two commands cannot start the same nodes."""
     with ExitStack() as cleanup:
-        with suppress(OSError):  # it exists, or saving the record will say what is wrong
+        with suppress(OSError):  # it exists, or saving cluster.json will say what is wrong
             directory.mkdir(parents=True)
             cleanup.callback(_remove_if_empty, directory)
         with locked(directory):
@@ -159,7 +156,7 @@ def _remove_if_empty(directory: Path) -> None:
 async def _ensure_all_running(
     cluster: LocalCluster, directory: Path, credentials: Credentials, printer: Printer
 ) -> int:
-    """For `--ensure`: start the dead members, resume the paused ones, and print how to connect."""
+    """For `--ensure`: start or resume the nodes that still belong to the cluster, and print the banner."""
     began = trio.current_time()
     members = read_membership(directory, cluster)
     for port in members.ports:
@@ -193,7 +190,8 @@ async def _start(
     began = trio.current_time()
     cluster = replace(cluster, program=tuple(command.program), processes=())
     cluster = replace(cluster, run_id=os.urandom(8).hex(), started_ns=time.time_ns())
-    # The record says how the files were written. So it gets new directives only once they are in effect.
+    # cluster.json says how the data files were written. So it gets new directives only once they are in
+    # effect, except in the first start, before the cluster has formed.
     if not cluster.formed:
         cluster = _with_directives(cluster, command)
     nodes = LocalNodes(cluster, directory, command)

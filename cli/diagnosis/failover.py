@@ -1,7 +1,4 @@
-"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica.
-
-A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
-"""
+"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Problems with a node's process, disk, memory or clock.
-
-A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
-"""
+"""Problems with a node's process, disk, memory or clock."""
 
 from __future__ import annotations
 

@@ -79,6 +79,7 @@ def _is_covered(
 
 
 def _as_finding(survey: ClusterPoll, member: Member, condition: Condition) -> Finding:
+    """Turn a problem that a node reports into a finding. Most are warnings if clients are served."""
     reading = survey.live[member]
     why_no_failover = reading.recent(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
     finding = Finding(

@@ -1,7 +1,4 @@
-"""Who cannot reach whom: clients, the cluster bus and replication.
-
-A *note* is an event in a node's history. A *condition* is a problem that a node reports about itself in INFO.
-"""
+"""Who cannot reach whom: clients, the cluster bus and replication."""
 
 from __future__ import annotations
 
@@ -151,6 +148,7 @@ def restart_advice(local: Address) -> str:
 
 
 def _node_down(survey: ClusterPoll, member: Member) -> Finding:
+    """Report a node that nobody reaches, with advice for an exit, a hang or a lost address."""
     peers = survey.peers_of(member)
     flagged = [peer for peer, reading in peers.items() if reading.has_flagged(member.id)]
     silence = max((reading.silence(member.id) for reading in peers.values()), default=0)
@@ -257,6 +255,7 @@ def unlinked_replicas(survey: ClusterPoll) -> Iterator[Finding]:
 
 
 def _broken_primary_links(survey: ClusterPoll) -> Iterator[Finding]:
+    """Report the replicas that are neither connected to their running primary nor syncing."""
     for replica, reading in survey.live.items():
         primary = survey.members.get(replica.line.primary_id or "")
         if primary is None or is_down(survey, primary):
@@ -283,10 +282,10 @@ def _broken_primary_links(survey: ClusterPoll) -> Iterator[Finding]:
 def closed_plain_ports(
     survey: ClusterPoll, closed: Mapping[int, Address], asked: int | None
 ) -> Iterator[Finding]:
-    """Report the plain ports, or proxy ports, of local nodes that are down.
+    """Report the proxy ports of the nodes of `shoal up` that are down.
 
-    `closed` maps a node's client port to its plain port. The one that the user has `asked` about is a problem
-    for all keys, and any other is a warning.
+    A dead node cannot name its proxy, so `closed` has them from cluster.json, by the node's `port`. The one
+    that the user has `asked` about is a problem for all keys, and any other is a warning.
     """
     for member in survey.members.values():
         if member.is_local and member.reading is None and (address := closed.get(member.announced.port)):

@@ -2,9 +2,6 @@
 
 One lost node shows as a failed node, a broken link, a missing replica and an unmet layout. The advice for
 each of these is right on its own, but may not work during the outage. So a symptom gets no command.
-
-A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
-only background work, and one that stops "rollout" only the readiness probe.
 """
 
 from __future__ import annotations
@@ -82,6 +79,7 @@ def _shards(survey: ClusterPoll, finding: Finding) -> set[str]:
 
 
 def _explains(survey: ClusterPoll, root: Finding, finding: Finding) -> bool:
+    """Whether `finding` is only a symptom of `root`."""
     if finding.cause == "rollout":  # a spare is not ready while any shard is degraded
         return True
     is_related = root.cause == "majority-lost" or _shards(survey, root) & _shards(survey, finding)

@@ -1,7 +1,4 @@
-"""Problems with the ownership of slots.
-
-A *condition* is a problem that a node reports about itself in INFO.
-"""
+"""Problems with the ownership of slots."""
 
 from __future__ import annotations
 

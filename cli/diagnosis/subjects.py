@@ -1,7 +1,4 @@
-"""What `shoal why` is asked about, and which findings and events concern it.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""What `shoal why` is asked about, and which findings and events concern it."""
 
 from __future__ import annotations
 

@@ -61,6 +61,7 @@ def tell_time(fd: int) -> None:
 
 
 def _answer(fd: int) -> None:
+    """Reply to each byte from the node with this program's Unix time in milliseconds."""
     answer = bytes(8)
     with suppress(OSError), open(fd, "r+b", buffering=0) as node:
         while node.read(1):

@@ -173,6 +173,7 @@ class ClusterNodes(NodeGroup):
         return home_slot(db)
 
     def _owner_of(self, slot: int) -> Node:
+        """Return the node that has the slot with the greatest config epoch, in any running node's view."""
         nodes = {node.id: node for node in self.nodes}
         entries = (
             entry for process in self._processes if process.is_responsive for entry in read_view(process)
@@ -259,6 +260,7 @@ class ClusterNodes(NodeGroup):
     # --- internals ---------------------------------------------------------------------------------
 
     def _own_entries(self) -> dict[Node, NodeEntry]:
+        """Read each responsive node's own line of CLUSTER NODES. Witnesses are left out."""
         responsive = (
             process for process in self._processes[: self._data_node_count] if process.is_responsive
         )
@@ -273,7 +275,7 @@ class ClusterNodes(NodeGroup):
         return set(map(self._process_of, [nodes] if isinstance(nodes, Node) else nodes))
 
     def _disturb(self, node: Node) -> NodeProcess:
-        """Return the node's process, and record that roles or slots may change."""
+        """Return the node's process, and make the next reset rebuild the cluster, as roles may change."""
         process = self._process_of(node)
         self._needs_rebuild = True
         return process
@@ -312,6 +314,7 @@ class ClusterNodes(NodeGroup):
         return sorted(ports, key=lambda port: abs(port - self._shared_port), reverse=True)
 
     def _bring_up(self) -> None:
+        """Wait for the new processes, and join them into a cluster."""
         administer = administrator()  # trio loads while the nodes start
         for process in self._processes:
             process.wait_ready()

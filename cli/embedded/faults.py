@@ -86,6 +86,7 @@ class CommandFaults(ABC):
                 commands += [tuple(each.words) for each in rule.read() if not each.is_in_script]
 
     def _end_rules(self) -> None:
+        """End all faults and recordings, for a reset."""
         affected = [process for process in self._processes if process.rules]
         for process in affected:
             process.rules = []
@@ -149,6 +150,7 @@ def _fault(processes: list[NodeProcess], kind: str, options: dict[str, Any], tar
 
 @contextmanager
 def _in_force(processes: Sequence[NodeProcess], rule: Rule) -> Iterator[None]:
+    """Apply a rule on these nodes within the block."""
     for process in processes:
         process.rules.insert(0, rule)  # the innermost block comes first
         process.are_rules_reset = False
@@ -176,6 +178,7 @@ def everywhere(*rules: Rule) -> Iterator[None]:
 
 
 def _apply(processes: Iterable[NodeProcess]) -> None:
+    """Send the nodes their current rules, ignoring any that has just exited."""
     for process in processes:
         try:
             process.apply()

@@ -72,6 +72,7 @@ def _problems(side: Sequence[NodeProcess]) -> Iterator[str]:
 
 
 def _is_current(seen: NodeEntry | None, truth: NodeEntry) -> bool:
+    """Whether a peer's line about a node is healthy, and has the slots and role of the node's own."""
     if seen is None or not seen.connected or seen.flags & {"fail", "fail?"}:
         return False
     return (seen.ranges, seen.primary_id) == (truth.ranges, truth.primary_id)

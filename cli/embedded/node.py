@@ -80,7 +80,7 @@ class Node:
         return read_log(self._process.home)
 
     def _reveal(self) -> NodeProcess:
-        """Return the process, and note that its address has been given out."""
+        """Return the process, and note that clients may know its address. The pytest plugin checks that."""
         self._process.is_address_known = True
         return self._process
 

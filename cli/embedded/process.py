@@ -31,7 +31,7 @@ _BATCH = 500
 
 
 class NodeProcess:
-    """One node, across restarts. To simulate a condition, set its attribute and call `apply`."""
+    """One node, across restarts. To simulate a fault or a clock, set its attribute and call `apply`."""
 
     instances: ClassVar[WeakSet[NodeProcess]] = WeakSet()
     common_rules: ClassVar[list[Rule]] = []
@@ -50,7 +50,7 @@ class NodeProcess:
         self.setup: list[Command] | None = None
         """The commands that restore the scripts, functions, users and settings lost in a crash."""
         self.is_manipulated = False
-        """Whether the current test has applied a condition to this node."""
+        """Whether the current test has applied a fault or a clock change to this node."""
         self.is_address_known = False
         """Whether the public API has given out the address, so that the node may have clients."""
         self.is_paused = False
@@ -61,7 +61,7 @@ class NodeProcess:
         self._channel: ControlChannel | None = None
         self._tells_time = False
         self._requests: dict[str, object] = {}
-        """One-off requests, which are sent with the next conditions."""
+        """One-off requests, which are sent with the next simulated state."""
         self._client: BlockingClient | None = None
         self._lock = RLock()
         self.rules: list[Rule] = []
@@ -103,7 +103,7 @@ class NodeProcess:
             process._child = child
 
     def _prepare(self, node_ends: ExitStack) -> Launch:
-        """Write the configuration file, and open a control channel with the first conditions."""
+        """Write the configuration file, and open a control channel with the simulated state."""
         settings = self.home / SETTINGS_FILE
         if not settings.exists():  # a restart keeps what CONFIG REWRITE saved
             self.home.mkdir(exist_ok=True)
@@ -142,6 +142,7 @@ class NodeProcess:
             path.unlink()
 
     def unpause_clients(self) -> None:
+        """End a test's CLIENT PAUSE, which would block a reset. A paused node has left a marker file."""
         if os.path.exists(note := f"{self.home}/clients-paused"):
             os.unlink(note)
             self.request(unpause=True)
@@ -187,7 +188,7 @@ class NodeProcess:
                 self._requests = {}
 
     def apply(self, timeout: float = REPLY_TIMEOUT) -> None:
-        """Wait until the node has applied the conditions. A node that is down gets them when it restarts."""
+        """Send the simulated clock and faults, and wait for the node. One that is down gets them later."""
         self.is_manipulated = True
         if not self.is_running:
             return
@@ -210,6 +211,7 @@ class NodeProcess:
                 process._wait_applied(REPLY_TIMEOUT)
 
     def _send_conditions(self) -> None:
+        """Send the whole simulated state, without waiting: the clock, partitions, pause and rules."""
         assert self._channel is not None
         if self.clock.follows and not self._tells_time:
             self._tells_time = True

@@ -131,6 +131,7 @@ class Server(NodeGroup):
             storage.off_marker.touch()
 
     def _converter(self, directory: Path, **directives: str) -> Server:
+        """Configure a temporary server on the same data directory, with other persistence."""
         converter = _Converter(directory=directory, password=self._password)
         converter._directives = self._directives | directives | {"shutdown-on-sigterm": "default"}
         converter._follows_clock = self._follows_clock
@@ -171,6 +172,7 @@ def _write_rdb(node: NodeProcess) -> None:
 
 
 def _write_aof(node: NodeProcess, directory: Path) -> None:
+    """Turn the AOF on, and wait until it has all keys. Raises Error."""
     node.call("CONFIG", "SET", "appendonly", "yes")
     while True:
         state = node.info("INFO", "persistence")

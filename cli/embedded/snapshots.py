@@ -80,6 +80,7 @@ def _merge(source: Path, target: Address, password: str) -> None:
 
 
 def _definitions(client: BlockingClient) -> Iterator[Command]:
+    """Yield the commands that recreate the search indexes of all databases."""
     for db in (0, *(each.integer for each in client.call("FT._DATABASES").items)):
         client.call("SELECT", db)
         yield "SELECT", db
@@ -112,6 +113,7 @@ def _split_rules(client: BlockingClient) -> Iterator[str]:
 
 
 def _keys(client: BlockingClient, db: int) -> Iterator[tuple[bytes, Command]]:
+    """Yield each key of a database with the RESTORE command that recreates it."""
     client.call("SELECT", db)
     for keys in client.scan("COUNT", 200):
         client.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))

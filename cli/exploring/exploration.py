@@ -46,7 +46,7 @@ def has_exposed_command(run: Run, kinds: Sequence[Kind]) -> bool:
 
 class Exploration:
     def __init__(self, subject: Subject, clean: Run, baseline: Baseline, reported: set[str]) -> None:
-        """`reported` has the identities of the findings of earlier tests, and gets those of this one."""
+        """Start from a run without faults. `reported` collects the identities of all tests' findings."""
         self._subject = subject
         self._clean = clean
         self._baseline = baseline
@@ -131,9 +131,11 @@ class Exploration:
         return candidates
 
     def _identity(self, kind: Kind, step: Step) -> str:
+        """Name a fault by its kind and call site, as a line of the baseline does."""
         return identity_of(kind.name, *kind.groups_by(kind.blames(self._clean, step) or step))
 
     def _skip_if_known(self, identity: str) -> bool:
+        """Count a fault as skipped if its finding is accepted or already reported. Return whether it is."""
         if identity in self._baseline:
             self.result.skip(Skipped.ACCEPTED)
         elif identity in self._reported:
@@ -184,6 +186,7 @@ class Exploration:
             self.result.outcomes.append(Outcome(Verdict.UNSTABLE, report=text))
 
     def _describe(self, kind: Kind, trial: Trial, judgment: Judgment) -> Outcome:
+        """Write the report on one fault: the command, its sender, the effect and the remedy."""
         step = kind.blames(trial.run, trial.hit) or trial.hit
         site = step.site
         failure = trial.run.failure

@@ -78,6 +78,7 @@ def _lost_ttl(keys: list[str]) -> Judgment:
 
 
 def _judge_lost_reply(trial: Trial) -> Judgment:
+    """Look for a retry that has applied a write twice, or a popped element that nobody got."""
     command = trial.hit.command
     if _failed_after_retry(trial):
         return Judgment(Verdict.WRONG, remedy_for_retry(command))
@@ -116,6 +117,7 @@ def _failed_after_retry(trial: Trial) -> bool:
 
 
 def _judge_broken_connection(trial: Trial) -> Judgment:
+    """Look for the harm of any connection error: a crashed handler, a lost TTL or a hang."""
     if trial.cause is Cause.CRASH:
         return Judgment(Verdict.CRASH, _FIX_HANDLER)
     if keys := lost_ttls(trial, trial.run):
@@ -129,6 +131,7 @@ def _judge_broken_connection(trial: Trial) -> Judgment:
 
 
 def _judge_noscript(trial: Trial) -> Judgment:
+    """Blame a client that fails after the script cache is emptied, unless it had just loaded the script."""
     if trial.cause is None:
         return Judgment(Verdict.SURVIVED)
     if trial.cause is Cause.CRASH:
@@ -220,6 +223,7 @@ def _package(step: Step) -> tuple[str, ...]:
 
 
 def _judge_readonly(trial: Trial) -> Judgment:
+    """Blame a client that keeps a connection after READONLY, as if to a demoted primary."""
     if trial.cause is Cause.CRASH:
         return Judgment(Verdict.CRASH, _FIX_HANDLER)
     if _keeps_connection(trial):
@@ -246,6 +250,7 @@ def _keeps_connection(trial: Trial) -> bool:
 
 
 def _is_unconfirmed(run: Run, step: Step) -> bool:
+    """Whether a failover may lose this write, because no WAIT or WAITAOF follows in the same call."""
     call = run.call_of(step)
     return not any(each.command.name in ("WAIT", "WAITAOF") for each in call[call.index(step) :])
 

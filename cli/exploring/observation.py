@@ -39,7 +39,7 @@ def _rule_for(injection: Injection) -> Rule:
 
 
 def open_clients(*filters: str) -> list[str]:
-    """Name the connections of all nodes as their records do. The filters are those of CLIENT LIST."""
+    """List the ID and address of each connection to any node. The filters are those of CLIENT LIST."""
     clients = []
     for process in list(NodeProcess.instances):
         with suppress(Error):

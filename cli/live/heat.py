@@ -1,7 +1,4 @@
-"""The heat map, the hot slots and the hot keys.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""The heat map, the hot slots and the hot keys."""
 
 from __future__ import annotations
 
@@ -29,6 +26,7 @@ def slot_rates(survey: ClusterPoll) -> dict[int, float]:
 
 
 def cells(rates: dict[int, float]) -> list[int]:
+    """Add up the rates of neighboring slots, for each cell of the heat map."""
     sums = [0.0] * (SLOT_COUNT // SLOTS_PER_CELL)
     for slot, rate in rates.items():
         sums[slot // SLOTS_PER_CELL] += rate
@@ -44,6 +42,7 @@ def hot_slots(survey: ClusterPoll, rates: dict[int, float]) -> list[Hot]:
 
 
 def hot_keys(survey: ClusterPoll) -> list[Hot]:
+    """List the busiest keys. One in a database above 0 counts under the slot that places that database."""
     keys = [
         Hot(
             escape(as_text(key.name)),
@@ -61,6 +60,7 @@ def hot_keys(survey: ClusterPoll) -> list[Hot]:
 
 
 def slots_note(survey: ClusterPoll) -> str:
+    """Say which primaries are missing from the heat map, and why."""
     lacking = [
         member
         for member, reading in _primaries(survey).items()
@@ -71,5 +71,6 @@ def slots_note(survey: ClusterPoll) -> str:
 
 
 def keys_note(survey: ClusterPoll) -> str:
+    """Say which primaries are missing from the hot keys, and why."""
     lacking = [member for member, reading in _primaries(survey).items() if reading.hot_keys is None]
     return missing_data(lacking, "HOTKEYS GET", "This needs HOTKEYS. On Redis 8.6, run HOTKEYS START.")

@@ -46,6 +46,7 @@ class Monitor:
         return list(islice(reversed(self.history), rounds))[::-1]
 
     def _summarize(self, survey: ClusterPoll) -> Overview:
+        """Build what the views show from one poll, and add its totals to the history."""
         self._diagnosis.update(survey)
         findings = self._diagnosis.lasting
         nodes = self._rows.update(survey)
@@ -89,6 +90,7 @@ def _problems(findings: Iterable[Finding]) -> list[Problem]:
 
 
 def _state(survey: ClusterPoll, *, has_problems: bool) -> tuple[str, str]:
+    """Return the word for the overall state, and the tone that colors it."""
     if not survey.live:
         return "unreachable", "bad"
     has_primary = survey.is_cluster or any(each.reading or each.is_linked for each in survey.primaries)

@@ -1,7 +1,4 @@
-"""The table of nodes, and each node's details.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""The table of nodes, and each node's details."""
 
 from __future__ import annotations
 

@@ -210,6 +210,7 @@ class Banner:
 
 
 async def read_banner(cluster: LocalCluster, links: Links, credentials: Credentials) -> Banner:
+    """Ask the nodes, once they are ready, for what the banner shows."""
     first = next(iter(links.values()))
     nodes = [] if cluster.standalone else await for_each(list(links.values()), read_node)
     return Banner(

@@ -1,4 +1,4 @@
-"""What `shoal up` starts: its options, completed from the record of earlier starts and from the defaults."""
+"""What `shoal up` starts: its options, completed from cluster.json and from the defaults."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ class UpRequest:
 
 
 def choose_port(request: UpRequest, directory: str | None) -> int:
-    """The port of the first node. 0 asks for free ports, but a cluster that already exists keeps its own."""
+    """Choose the first node's port. 0 asks for free ports, but an existing cluster keeps its own."""
     if request.port:
         return request.port
     if directory and (recorded := load_state(Path(directory))):
@@ -123,9 +123,9 @@ def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalClust
 
 
 def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
-    """Return `cluster` with the first proxy port that the request asks for.
+    """Return `cluster` with the first proxy port that --plain and --plain-port ask for.
 
-    A cluster keeps its plain ports unless it is given others. 0 asks for free ones, if it has none.
+    A cluster keeps its proxy ports unless it is given others. 0 asks for free ones, if it has none.
     """
     if not request.plain or (cluster.plain_port and not request.plain_port):
         return cluster

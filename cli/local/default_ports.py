@@ -1,7 +1,7 @@
 """Moves a new server off default ports that another program has, such as AirPlay on 7000 or Redis on 6379.
 
 Only a user at a terminal gets this. A script would go on to use the default port, and so the other program.
-The server keeps the folder of the default port, where a later `shoal up` finds its record.
+The server keeps the folder of the default port, where a later `shoal up` finds its cluster.json.
 """
 
 from __future__ import annotations

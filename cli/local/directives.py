@@ -15,7 +15,7 @@ _SECRET = ("pass", "auth", "user", "secret")
 
 
 def groups_of(words: Sequence[str]) -> list[tuple[str, list[str]]]:
-    """Return each directive's name, and all its words."""
+    """Split a command line at each --NAME. Return each name with its words, including the --NAME."""
     groups: list[tuple[str, list[str]]] = []
     for word in words:
         if word.startswith("--") or not groups:
@@ -51,6 +51,7 @@ def are_same(first: Sequence[str], second: Sequence[str]) -> bool:
 
 
 def without_secrets(directives: Sequence[str]) -> list[str]:
+    """Replace the values that may hold a password with dots, for display."""
     shown: list[str] = []
     for name, words in groups_of(directives):
         shown += [f"--{name}", "..."] if any(part in name for part in _SECRET) else words

@@ -1,4 +1,4 @@
-"""A first start that fails leaves its logs, but does not decide what the folder is for."""
+"""Cleans up after a first `shoal up` that fails, so that the next may use other options. The logs stay."""
 
 from __future__ import annotations
 

@@ -30,7 +30,10 @@ def require_unused(directory: Path, ports: Iterable[int]) -> None:
 
 
 def require_own(directory: Path, cluster: LocalCluster) -> None:
-    """Raise CliError if a failed start of an earlier version may have recorded the folders of others."""
+    """Raise CliError if the nodes' folders may hold another program's files.
+
+    Earlier releases wrote cluster.json for any folder, even if the start then failed.
+    """
     if cluster.owns_folders:
         return
     for port in cluster.ports:

@@ -38,7 +38,7 @@ def family_of(host: str) -> socket.AddressFamily:
 
 @dataclass(frozen=True, slots=True)
 class Exposure:
-    """What the user has configured about other machines."""
+    """The user's settings that decide whether and where other machines reach the nodes."""
 
     announced: str
     is_open: bool
@@ -48,6 +48,7 @@ class Exposure:
     def of(
         cls, cluster: LocalCluster, node_dir: Path, directives: Sequence[str], folder: str, login: Credentials
     ) -> Exposure:
+        """Read `cluster-announce-ip`, the password and protected mode as the node in `node_dir` gets them."""
         values = effective_values(node_dir, directives, folder)
         if values.get(ANNOUNCE) == cluster.host:  # CONFIG REWRITE may have saved the tool's own
             values[ANNOUNCE] = given_values(node_dir, directives, folder).get(ANNOUNCE, "")
@@ -143,7 +144,7 @@ def replace_file(path: Path, data: bytes) -> None:
 
 
 def locked_out(cluster: LocalCluster) -> CliError:
-    """The error for nodes that answer DENIED."""
+    """Build the error for nodes whose protected mode answers the tool with DENIED."""
     return CliError(
         f"without a password, protected mode refuses every client of {cluster.host}; "
         f"{_how_to_open(cluster)}, or choose --host {LOCAL_HOST}"

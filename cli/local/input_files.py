@@ -23,7 +23,7 @@ _READ_BY_NODES = (
 
 
 def with_absolute_files(directives: Sequence[str], node_dir: Path) -> list[str]:
-    """Start each relative name of an input file from the current folder. `node_dir` is the first node's."""
+    """Make the paths of the files that nodes read absolute. `node_dir` is the first node's folder."""
     words: list[str] = []
     for (name, arguments), (_, group) in zip(lines_of(directives), groups_of(directives), strict=True):
         path = _locate(name, arguments[0], node_dir) if len(arguments) == 1 and arguments[0] else None
@@ -88,6 +88,7 @@ def with_pinned_location(directives: Sequence[str], folder: str, place: Mapping[
 
 
 def _bound(reader: ConfigReader) -> list[str]:
+    """List the addresses of the `bind` directive in the included files."""
     return [host.removeprefix("-") for host in " ".join(reader.included.get("bind", ())).split()]
 
 

@@ -30,7 +30,7 @@ class LocalServer:
     origin: Path
     """The folder in which it was started. It differs from `directory` after a rename."""
     is_lost: bool = False
-    """Whether its nodes run although their record is gone. The folder may belong to another server now."""
+    """Whether its nodes run although their cluster.json is gone. Another server may have the folder now."""
 
     @property
     def directory(self) -> Path:
@@ -59,6 +59,7 @@ class LocalServer:
         return f"{self.name} {state}{', without its folder' if self.is_lost else ''}"
 
     def explain_loss(self) -> CliError:
+        """Build the error for a command on a server that runs without its folder."""
         processes = count(len(self.cluster.alive), "node")
         return CliError(
             f"{self.name} still has {processes} running ({self.pids}), "
@@ -77,8 +78,11 @@ class Inventory:
 
 
 def take_inventory() -> Inventory:
-    """List the servers by port. This also drops the entries of the index that describe nothing any more."""
-    # The index is written after a record. So a record that is read later has all processes of its entry.
+    """List the servers by port, from the default folders and the index that each `shoal up` adds to.
+
+    Running processes that only the index knows become a lost server. Obsolete index entries are deleted.
+    """
+    # The index is written after cluster.json. Reading it first ensures that no new process seems lost.
     index = read_index()
     found = Inventory()
     origins = {}
@@ -133,6 +137,6 @@ def _default_folders() -> list[Path]:
     Earlier releases kept no index, so these folders count without an entry.
     """
     try:
-        return [record.parent for record in sorted(default_root().glob(f"*/{STATE_FILE}"))]
+        return [path.parent for path in sorted(default_root().glob(f"*/{STATE_FILE}"))]
     except (CliError, OSError):  # the user has no home directory, as in many containers
         return []

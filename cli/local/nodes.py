@@ -87,7 +87,7 @@ class LocalNodes:
         return dict(zip(ports, identities, strict=True))
 
     def _prepare(self, port: int) -> Launch:
-        """Create the node's directory and files. Raises OSError."""
+        """Create a node's directory and files, and return its command line. Raises OSError."""
         node_dir = node_directory(self._directory, port)
         node_dir.mkdir(parents=True, exist_ok=True)
         (node_dir / OUTPUT_FILE).write_bytes(b"")
@@ -175,7 +175,7 @@ class LocalNodes:
 def _convert_to_plain(node_dir: Path) -> None:
     """Give a node the directives of --plain, unless it has them. Values that the user has saved stay.
 
-    The record changes first, and each node follows when it starts. So any start finishes a conversion.
+    cluster.json changes first, and each node follows when it starts. So any start finishes a conversion.
     """
     saved = effective_values(node_dir, ())
     if "cluster-whole-databases" not in saved:

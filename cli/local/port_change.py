@@ -2,12 +2,12 @@
 
 Each node's folder is named after its port, and the old and new ports may overlap. So there are three steps:
 
-1. Move the folders into a staging folder, under their positions in the record's list of ports.
-2. Replace the record. This commits the change.
-3. Give each folder the port that the record has at its position, and write the ports into the nodes' files.
+1. Move the folders into a staging folder, under their positions in the ports of cluster.json.
+2. Replace cluster.json. This commits the change.
+3. Give each folder the port that cluster.json has at its position, and write the ports into the nodes' files.
 
 Step 3 is idempotent, and runs whenever the staging folder exists. After a crash, it rolls the change back if
-the record is the old one, and completes it otherwise.
+cluster.json is the old one, and completes it otherwise.
 """
 
 from __future__ import annotations
@@ -66,12 +66,12 @@ def change_ports(directory: Path, old: LocalCluster, new: LocalCluster) -> None:
 
 
 def finish_port_change(directory: Path) -> None:
-    """Make the nodes' files agree with the record, if a change has begun. The caller holds the lock."""
+    """Make the nodes' files agree with cluster.json, if a change has begun. The caller holds the lock."""
     staging = directory / _STAGING_FOLDER
     if not os.path.isdir(staging) or (cluster := load_state(directory)) is None:
         return
     with writing_to(directory):
-        _sync_folder(directory)  # no folder may get its new name on disk before the record does
+        _sync_folder(directory)  # no folder may get its new name on disk before cluster.json does
         for position, port in enumerate(cluster.ports):
             _rename_if_present(staging / str(position), node_directory(directory, port))
         ids = read_membership(directory, cluster).ids

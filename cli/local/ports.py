@@ -1,8 +1,4 @@
-"""The ports of local nodes, and whether they are free.
-
-A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
-support.
-"""
+"""The ports of local nodes, and whether they are free. A node is named by its `port` or `tls-port`."""
 
 from __future__ import annotations
 
@@ -42,13 +38,14 @@ def metrics_port(cluster: LocalCluster, directives: Sequence[str], port: int) ->
 
 
 def plain_port(cluster: LocalCluster, port: int) -> int | None:
+    """Return the port of a node's proxy for clients without cluster support, if it has one."""
     if cluster.own_plain_ports:
         return dict(zip(cluster.ports, cluster.own_plain_ports, strict=False)).get(port)
     return extra_port(plain_directive(cluster), cluster, cluster.directives, port)
 
 
 def url_port(cluster: LocalCluster, directives: Sequence[str]) -> int | None:
-    """The plain port of the first node. The others share it, and stand in for that node."""
+    """Return the proxy port in the printed URL. It is the first node's, and any other can take it over."""
     return extra_port(plain_directive(cluster), cluster, directives, cluster.ports[0])
 
 
@@ -164,6 +161,7 @@ def _advice(cluster: LocalCluster, port: int) -> str:
 
 
 def _extra_advice(port: int, option: str) -> str:
+    """Return the advice for a metrics, Sentinel or proxy port that is in use."""
     if option != "--plain-port":
         return f"stop what uses it, or choose another {option}"
     guess = "Redis may be running there. " if port == DEFAULT_PORT else ""

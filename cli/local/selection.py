@@ -46,7 +46,7 @@ def select(
 ) -> Selection:
     """Find the local server that a command means, by the rules at the top of this file.
 
-    Raises CliError if the record in `directory` cannot be read.
+    Raises CliError if the cluster.json in `directory` cannot be read.
 
     With `prefer_client_port`, a match on a client port beats one on a plain port, even if it is stopped.
     """
@@ -158,6 +158,7 @@ def folder_of_node(port: int, directory: Path | None = None) -> Path:
 
 
 def _select_in_run(folder: Path, directory: Path | None, port: int | None) -> Selection:
+    """Select the server of the enclosing `shoal run`, unless the folder or the port is another's."""
     if (cluster := load_state(folder)) is None:
         raise CliError(ENDED)
     server = LocalServer(cluster, folder)
@@ -211,6 +212,7 @@ def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:
 
 
 def _prefer(servers: list[LocalServer], is_better: Callable[[LocalServer], bool]) -> list[LocalServer]:
+    """Narrow the servers down to the better ones, unless that would leave none."""
     return list(filter(is_better, servers)) or servers
 
 
@@ -247,6 +249,7 @@ def _last_start(server: LocalServer) -> int:
 
 
 def _choices(servers: Sequence[LocalServer], command: str = "") -> list[str]:
+    """List each server with the options that would select it, for an error message."""
     prefix = f"shoal {command} " if command else ""
     return [f"{server.describe()}: {prefix}{server.options}" for server in servers]
 

@@ -59,7 +59,10 @@ def single_shard_settings(cluster: LocalCluster, directory: Path) -> dict[str, s
 
 
 def _require_setting(cluster: LocalCluster, directory: Path, pattern: bytes, feature: str) -> str:
-    """Return the value in the files of the nodes, or an empty string if they have no files yet."""
+    """Return a directive's value in the nodes' server.conf, or an empty string for a new cluster.
+
+    Raises CliError if a node lacks it, because `feature` can only be chosen at the first start.
+    """
     if not cluster.formed:
         return ""
     value = ""

@@ -33,6 +33,7 @@ from shoal.support.processes import ProcessIdentity
 
 
 def require_restartable(cluster: LocalCluster) -> None:
+    """Raise CliError unless the program with which `shoal up` started the nodes is known and exists."""
     if not cluster.program:
         raise CliError("Shoal 0.1 started this cluster; run shoal down and shoal up once")
     if shutil.which(cluster.program[0]) is None:

@@ -29,9 +29,9 @@ NO_PROCESS = ProcessIdentity(0, "")
 
 @dataclass(frozen=True, slots=True)
 class LocalCluster:
-    """The shape of a local cluster. `formed` is set once its nodes have joined for the first time.
+    """The contents of cluster.json. `formed` is set once the first start has succeeded.
 
-    A standalone server is recorded like a cluster of one node.
+    A standalone server is described as a cluster of one node.
     """
 
     host: str
@@ -47,7 +47,7 @@ class LocalCluster:
     """Identifies the last `shoal up`."""
     tls: bool = False
     directory: str = ""
-    """Where the record was saved. This tells a copy of the folder from the original."""
+    """Where cluster.json was saved. This tells a copy of the folder from the original."""
     owns_folders: bool = True
     """False only if an earlier version, which accepted any folder, failed to form the cluster."""
     standalone: bool = False
@@ -61,7 +61,7 @@ class LocalCluster:
     Earlier releases recorded none, and let those files move a node's data. Their folders stay that way.
     """
     started_ns: int = 0
-    """When `shoal up` last started it. For earlier releases, this is when they last wrote the record."""
+    """When `shoal up` last started it. For earlier releases, this is when they last wrote cluster.json."""
     plain_port: int = 0
     """The plain port of the first node, or 0 without --plain."""
     own_plain_ports: tuple[int, ...] = ()
@@ -111,6 +111,7 @@ def default_directory(port: int) -> Path:
 
 
 def default_root() -> Path:
+    """Return the parent of the folders of all servers that were started without --dir."""
     base = Path(os.environ.get("XDG_STATE_HOME", ""))
     if base.is_absolute():  # the XDG specification says to ignore a relative path
         return base / "shoal"
@@ -121,7 +122,7 @@ def default_root() -> Path:
 
 
 def load_state(directory: Path) -> LocalCluster | None:
-    """The recorded cluster, or None if there is none. Raises CliError if the record cannot be read."""
+    """The recorded cluster, or None if there is none. Raises CliError if cluster.json cannot be read."""
     path = directory / STATE_FILE
     try:
         cluster = read_json(path, _parse_record)
@@ -178,7 +179,7 @@ def _is_copy(path: Path, cluster: LocalCluster) -> bool:
 
 
 def folder_in_use(cluster: LocalCluster) -> Path | None:
-    """Where the record of running nodes is now. A process keeps its working directory through a rename.
+    """Where the cluster.json of running nodes is now. A process keeps its working directory through a rename.
 
     None if no node runs, if the folder is gone, or if a `dir` directive has put the nodes elsewhere.
     """
@@ -194,13 +195,13 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
     """Write cluster.json. Only its owner can read directives, since they may hold a password."""
     with writing_to(directory):
         directory.mkdir(parents=True, exist_ok=True)
-        record = asdict(replace(cluster, directory=str(directory.resolve())))
-        write_json(directory / STATE_FILE, record, 0o600 if cluster.directives else 0o666)
+        fields = asdict(replace(cluster, directory=str(directory.resolve())))
+        write_json(directory / STATE_FILE, fields, 0o600 if cluster.directives else 0o666)
     add_to_index(directory, cluster)
 
 
 def was_renamed(directory: Path) -> bool:
-    """Whether the record was saved under another name of its folder."""
+    """Whether cluster.json was saved under another name of its folder."""
     with suppress(OSError, ValueError):
         saved_in = read_json(directory / STATE_FILE, _parse_record).directory
         return saved_in not in ("", str(directory.resolve()))
@@ -216,7 +217,7 @@ def _index_folder() -> Path:
 
 
 def add_to_index(directory: Path, cluster: LocalCluster) -> None:
-    """Keep a copy of the record without its directives, through which inventory.py finds the server.
+    """Copy cluster.json, without its directives, to the user's index, so that `shoal ls` finds any --dir.
 
     Each start has its own entry. A new server in a folder thus does not hide the nodes of a deleted one.
     Nor does a copy that has taken the name of a renamed folder, because it has another inode.

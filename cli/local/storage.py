@@ -79,7 +79,10 @@ class Storage:
 
 
 def plan_switch(old: Storage, new: Storage) -> Storage | None:
-    """Return the wanted storage if the node must start in the other mode. Raises CliError for a new name."""
+    """Return `new` if the node must start with the opposite `appendonly` to load its data, or else None.
+
+    Raises CliError if `new` renames a file that exists.
+    """
     pairs = ((old.snapshot, new.snapshot), (old.manifest, new.manifest), (old.nodes_file, new.nodes_file))
     for before, after in pairs:
         if before != after and before.exists():
@@ -94,5 +97,5 @@ def plan_switch(old: Storage, new: Storage) -> Storage | None:
 
 
 def start_directives(wanted: Storage | None) -> list[str]:
-    """Return the `appendonly` override that makes a node load its data before `plan_switch` applies."""
+    """Return the `appendonly` with which a node loads its data, before it is switched to `wanted`."""
     return [] if wanted is None else ["--appendonly", "no" if wanted.uses_aof else "yes"]

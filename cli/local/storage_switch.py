@@ -1,4 +1,4 @@
-"""Turns the AOF of a running node on or off, as `storage.py` has planned."""
+"""Turns a started node's AOF on or off, if it had to load its data with the former `appendonly`."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ async def switch(link: Client, wanted: Storage) -> None:
 
 
 async def _wait_for_aof(link: Client) -> None:
+    """Wait for the rewrite that creates the AOF. Raises CliError if it fails."""
     while True:
         state = parse_info(expect_text(await link.call("INFO", "persistence")))
         if state.get("aof_last_bgrewrite_status") != "ok":
@@ -38,6 +39,7 @@ async def _wait_for_aof(link: Client) -> None:
 
 
 async def _save(link: Client) -> None:
+    """Run SAVE, after any background save has ended. Raises CliError if it fails."""
     while True:
         try:
             await link.call("SAVE", timeout=math.inf)

@@ -65,7 +65,10 @@ def is_any_node_saving(directory: Path, within_seconds: float) -> bool:
 
 
 def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
-    """The nodes that refused to exit. On a full disk or in a renamed folder, they may not even log that."""
+    """Return, by port, the nodes that have outlived SIGTERM because they cannot save.
+
+    On a full disk or in a renamed folder, they may not even log that.
+    """
     cluster = load_state(directory)
     if cluster is None:
         return {}

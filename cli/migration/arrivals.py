@@ -82,6 +82,7 @@ class Arrivals:
         """The primaries that own any of the keys. What the others evict does not matter."""
 
     async def begin(self) -> None:
+        """Note each node's count of evictions, so that only later ones are blamed."""
         cluster = self._target.cluster
         for node in cluster.view.nodes:  # a replica may become a primary
             self._evicted_before[node.id] = await _evicted_keys(cluster.connection(node.id))

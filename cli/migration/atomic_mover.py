@@ -100,6 +100,7 @@ class AtomicMover:
             raise NotAtomicError(f"{self._where}: {error}") from None
 
     async def _find(self, node: Client, slots: int, earlier: set[str]) -> Migration:
+        """Find the migration that we have started. `earlier` names those that were listed before."""
         for each in await read_migrations(node, self._dialect):
             if each.name not in earlier and (each.slots, each.target) == (slots, self._route.target_id):
                 return each

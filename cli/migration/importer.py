@@ -130,7 +130,10 @@ class Importer:
         return {entry.key: entry for entry in confirmed if exists[entry.key]}
 
     async def _delete_or_copy_again(self, held: dict[bytes, Entry], progress: ProgressDisplay) -> set[bytes]:
-        """Return the large keys that have changed. Reading those again and again would burden the source."""
+        """Delete the unchanged keys from the source, and copy the changed small ones again.
+
+        Returns the large keys that have changed. Reading those again and again would burden the source.
+        """
         batches = await self._source.split(list(held))
         for batch in batches.small:
             entries = [held[key] for key in batch]

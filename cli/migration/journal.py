@@ -43,7 +43,7 @@ class Entry(NamedTuple):
     source: Fingerprint
     target: Fingerprint
     term: str = ""
-    """The term of the primary that confirmed the write. It is empty while the write is under way."""
+    """The run ID and replication ID of the primary that confirmed the write. Empty while it is under way."""
     is_created: bool = False
     """Whether the target lacked the key. If so, any other value there is newer than the copy."""
 
@@ -78,7 +78,10 @@ class Journal:
         return found
 
     def batches(self, *, except_terms: Collection[str] = ()) -> Iterator[list[Entry]]:
-        """Iterate over the entries that exist now. They may be changed meanwhile."""
+        """Iterate over the entries that exist now, except those confirmed by these primaries.
+
+        The caller may change entries meanwhile.
+        """
         return self._select(f"term NOT IN ({_marks(except_terms)})", *except_terms)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:

@@ -133,7 +133,7 @@ class KeyCopier:
         return {key for key, (reply,) in results.items() if reply == 1}
 
     def _forget(self, gone: set[bytes], copies: Mapping[bytes, Entry]) -> None:
-        """Remove the entries of keys that the source no longer has, and note those with `copies`."""
+        """Drop the keys that have left the source from the journal, and note those that the target keeps."""
         now_ms = self._source.now_ms() + self._source.tolerance_ms
         for key in sorted(gone & copies.keys()):
             has_expired = 0 < copies[key].source.expiry_ms <= now_ms
@@ -154,6 +154,7 @@ class KeyCopier:
         }
 
     def _has_arrived(self, value: Value, entry: Entry) -> bool:
+        """Whether this very value was confirmed by a primary that has not restarted or failed over since."""
         is_confirmed = entry.term in self._target.terms.values()
         return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
 

@@ -101,6 +101,7 @@ class KeyWriter:
         return None
 
     def _commands(self, value: Value, replace: bool) -> list[Command]:
+        """Build the commands that write a key, with RESTORE or from its temporary name, and read it back."""
         ttl_ms = self._source.ttl_ms(value.fingerprint.expiry_ms)
         if name := value.staged_as:
             expire = ("PEXPIRE", name, ttl_ms) if ttl_ms else ("PERSIST", name)

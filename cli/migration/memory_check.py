@@ -92,6 +92,7 @@ class MemoryCheck:
             self._needed[owner] += await self._size_on(owner, source, load) - load.replaced
 
     async def _add(self, source: Client, owner: str, keys: Sequence[bytes], load: _Load) -> None:
+        """Add to `load` the keys that the target will take, and the memory of those that they replace."""
         target = self._cluster.key_connection(owner)
         sizes = await _sizes(source, keys)
         present = await _sizes(target, keys)

@@ -80,6 +80,7 @@ class SlotGuard:
         return [slot for slot in slots if slot in ours and slot not in self.refused]
 
     def _changes_target(self, route: Route, slot: int) -> bool:
+        """Whether we replace an older MIGRATING mark of this slot, which NX would refuse."""
         return self._marks_before.get((route.source_id, slot)) not in (None, route.target_id)
 
     async def _has_nx(self, route: Route) -> bool:

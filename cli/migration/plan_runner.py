@@ -81,7 +81,7 @@ class PlanRunner:
         self._remaining: Mapping[str, set[int]] = {}
         self._taken: set[int] = set()
         self._known_marks = {mark for node in cluster.view.primaries for mark in node.line.migrating}
-        """Those that the plan has seen, and our own. After a failover, ours may name the former target."""
+        """The MIGRATING marks that we may overwrite: those that the plan has seen, and our own."""
         self.slots_moved = 0
         self.keys_moved = 0
         self.bytes_moved = 0

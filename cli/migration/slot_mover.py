@@ -1,7 +1,4 @@
-"""Move slots and their keys between nodes while clients keep working.
-
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
-"""
+"""Move slots and their keys between nodes while clients keep working."""
 
 from __future__ import annotations
 
@@ -55,7 +52,8 @@ class SlotMover:
     A slot stays open if one of its keys has different values on the two nodes, unless there is a list for
     `conflicts`. A slot that another tool takes is skipped (see other_tools.py).
 
-    The home slot of a whole database is never opened, because MIGRATE would leave the database behind.
+    A database above 0 moves with one slot, its home slot. That slot is never opened, because MIGRATE would
+    leave the database behind.
 
     Source: Redis Cluster specification, "Live resharding"; CLUSTER SETSLOT documentation.
     """
@@ -164,6 +162,7 @@ class SlotMover:
         )
 
     def _refuse_if_databases_remain(self, move: Move, reason: str) -> None:
+        """Raise CliError instead of moving a database's home slot key by key."""
         if homes := self._pending_home_slots(move):
             slots = ", ".join(map(str, sorted(homes.values())))
             raise CliError(

@@ -195,6 +195,7 @@ def _is_temporary(error: CliError) -> bool:
 
 
 async def _read_term(node: Client) -> str:
+    """Identify a primary's current data by its run ID and replication ID. Empty if it refuses INFO."""
     info = await read_info(node, "server") | await read_info(node, "replication")
     return info.get("run_id", "")[:8] + info.get("master_replid", "")[:8]
 

@@ -1,7 +1,4 @@
-"""Where the whole databases of a cluster live.
-
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
-"""
+"""Which node has each database above 0. All its keys are on the owner of one slot, its home slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that make one *reading*: a poll of a node, for tools such as `shoal top` and `shoal why`."""
+"""The commands that poll one node, for tools such as `shoal top` and `shoal why`."""
 
 from __future__ import annotations
 
@@ -97,6 +97,7 @@ class Reader:
             self._started = time.time() - as_number(fields["uptime_in_seconds"])
 
     async def _read_state(self) -> NodePoll:
+        """Read INFO, the clock and, in a cluster, the node's view, in one pipeline."""
         is_cluster = self._settings.get("cluster_enabled") != "0"
         commands: list[Command] = [("INFO", *_SECTIONS.split()), ("TIME",)]
         if is_cluster:
@@ -156,6 +157,7 @@ class Reader:
         return list(self._events.values())
 
     async def _read_traffic(self, reading: NodePoll) -> None:
+        """Add the latency spikes, hot keys, slot rates and slow commands that the live views show."""
         reading.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
         owned = reading.node.line.slot_bits
         if owned:

@@ -102,6 +102,7 @@ class StandaloneNodes:
         return next((first for first, each in self._run_ids.items() if each == run_id), address)
 
     def _forget(self, now: float) -> None:
+        """Drop the nodes that nobody has named for long, and second addresses of the same node."""
         for address in self._lines.keys() - {self._seed}:
             if now - self._named_at[address] > FORGET_SECONDS:
                 self._run_ids.pop(address, None)

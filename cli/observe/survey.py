@@ -23,7 +23,10 @@ Results = Mapping[Address, NodePoll | CliError | None]
 
 @dataclass(eq=False)
 class Member:
-    """A node. `line` is its own, or else the newest that another node has."""
+    """A known node. Its `reading` is None if it has not answered.
+
+    `line` is its own line of CLUSTER NODES, or else the newest that another node has.
+    """
 
     line: NodeEntry
     announced: Address

@@ -112,7 +112,7 @@ class Tracer:
     """Notes where commands are sent, and matches that with what the nodes have received."""
 
     def __init__(self, root: Path, *, numbers_calls: bool) -> None:
-        """Numbering the calls keeps their local variables alive while tracing, so it is only for reruns."""
+        """Create a tracer. `numbers_calls` keeps local variables alive, so it is only for reruns."""
         self._root = root
         self._numbers_calls = numbers_calls
         with tempfile.NamedTemporaryFile() as temporary:  # which cannot be opened for appending itself
@@ -154,6 +154,7 @@ class Tracer:
         return steps
 
     def _take_origins(self) -> defaultdict[int, deque[tuple[CallSite, int]]]:
+        """Empty the log, and return the call sites in it by the checksum of their command."""
         self._log.seek(0)
         lines = self._log.read().split(b"\n")[:-1]
         self._log.truncate(0)
@@ -179,6 +180,7 @@ class Tracer:
         return traced_async if inspect.iscoroutinefunction(send) else traced
 
     def _note(self, packed: object) -> None:
+        """Log the call site of the commands that a client is about to send."""
         frames = self._frames
         if frames is None or not isinstance(packed, list | tuple):
             return
@@ -215,6 +217,7 @@ def _stack_up_to_test(frames: Frames) -> list[FrameType]:
 
 @cache
 def _connection_classes() -> list[type]:
+    """Find the classes that define `send_packed_command` in the installed clients."""
     classes = []
     for client in _CLIENTS:
         for module in (f"{client}.connection", f"{client}.asyncio.connection"):

@@ -34,7 +34,7 @@ class Service:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Fixtures that a project makes with the factories of pytest-redis start Shoal too."""
+    """Make the fixtures that a project builds with the factories of pytest-redis start Shoal too."""
     if hasattr(config.option, "redis_exec"):
         config.option.redis_exec = shlex.join(own_server())
 

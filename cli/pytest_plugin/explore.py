@@ -46,6 +46,7 @@ class Explorer:
                 raise pytest.UsageError(f"--shoal-repeat takes {forms} from a report, not {run_id!r}")
 
     def select(self, items: list[pytest.Item]) -> None:
+        """Keep only the test of --shoal-repeat, if that is given, and validate the markers."""
         if self._repeated_test:
             others = [item for item in items if item.nodeid != self._repeated_test]
             if len(others) == len(items):
@@ -56,6 +57,7 @@ class Explorer:
             self._limit(item)  # a wrong marker must not stop the session halfway
 
     def _limit(self, item: pytest.Item) -> int:
+        """Return how many faults of each kind a test gets. 0 means that it is not explored."""
         if (marker := item.get_closest_marker("shoal_explore")) is None:
             return DEFAULT_LIMIT if self._config.getoption("shoal_explore") else 0
         limit = marker.kwargs.get("max_replies", DEFAULT_LIMIT)
@@ -131,6 +133,7 @@ class Explorer:
             report.longrepr = "\n\n".join(finding.report for finding in distinct(self._result.findings))
 
     def _explore(self, test: RepeatableTest) -> Result:
+        """Rerun a test that has passed, once for each fault, and end with a run without any."""
         if test.first.failure is not None:  # in a subtest, or before another plugin repeated it
             return Result(test.name, [Outcome(Verdict.FLAKY)])
         if not has_exposed_command(test.first, self._kinds):
@@ -160,6 +163,7 @@ class Explorer:
 
 
 def _describe_repetition(run: Run, injection: Injection, report: pytest.TestReport) -> None:
+    """For --shoal-repeat, name the command that the fault has hit, or fail if there is none."""
     if run.hit is not None:
         report.sections.append((f"Shoal: {injection.kind.replace('-', ' ')}", show(run.hit.command)))
     elif report.passed:

@@ -39,6 +39,7 @@ def classify(error: BaseException, frames: Frames) -> Failure:
 
 
 def _stems_from_client(error: BaseException, *, follows_context: bool) -> bool:
+    """Whether the exception, or one in its chain, is the client's error for an injected fault."""
     seen = set()
     link: BaseException | None = error
     while link is not None and id(link) not in seen:

@@ -16,6 +16,7 @@ _JOIN_SECONDS = 1.0
 
 
 def blocked_clients() -> set[tuple[NodeProcess, str]]:
+    """List the node and the client ID of each connection that waits in a blocking command."""
     found = set()
     for process in list(NodeProcess.instances):
         with suppress(Error):

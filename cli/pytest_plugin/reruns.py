@@ -132,6 +132,7 @@ class RepeatableTest:
             self.is_rerunning = False
 
     def run(self, injection: Injection | None, *, stays_set_up: bool = False) -> Run:
+        """Set the test up and call it again, with one fault or none. Return its commands and its failure."""
         terminal = self.item.config.pluginmanager.get_plugin("terminalreporter")
         if terminal is not None and injection is not None:
             terminal.write("+", flush=True)
@@ -196,6 +197,7 @@ class RepeatableTest:
             gc.collect()
 
     def _set_up(self) -> pytest.TestReport:
+        """Set the test up again, after clearing what pytest and its plugins keep from the last run."""
         item = self.item
         item._initrequest()  # forgets the values of its fixtures
         item.obj = self._function  # async plugins wrap it in each run

@@ -41,7 +41,7 @@ class Pool(Generic[Group]):
         self.fixture = fixture
         self.client_fixture = client_fixture
         self.is_service = False
-        """Whether applications find the group for unmarked tests without a fixture."""
+        """Whether --shoal-env or --shoal-port gives the application the group for unmarked tests."""
         self._create = create
         self._running: dict[Marker, Group] = {}
         self._current: Group | None = None
@@ -50,6 +50,7 @@ class Pool(Generic[Group]):
         self._is_cleared = False
 
     def get(self, marker: Marker, meanwhile: Callable[[], None] = lambda: None) -> Group:
+        """Return the server for a marker, and start it on first use."""
         if marker not in self._running:
             group = self._create(marker)
             start_while(group, meanwhile)
@@ -60,6 +61,7 @@ class Pool(Generic[Group]):
 
     @contextmanager
     def use(self, marker: Marker) -> Iterator[Group]:
+        """Provide a fixture's server. One for a marker stops with the fixture."""
         yield self.get(marker, _preload_redis_py)
         if marker != Marker():
             self._running.pop(marker).stop()
@@ -155,7 +157,7 @@ class Servers:
             raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
 
     def _serve(self, fixture: str) -> str:
-        """Start a fixture's nodes. The URL leads to the database that its client fixture uses."""
+        """Start a fixture's nodes for the application. Return the URL of its client fixture's database."""
         pools = {pool.fixture: pool for pool in self._pools}
         pools[_PRIMARY_URL] = self.single_shards
         if (pool := pools.get(fixture)) is None:
@@ -205,6 +207,7 @@ class Servers:
 
     @pytest.hookimpl(wrapper=True, specname="pytest_runtest_call")
     def pytest_notice_missed_faults(self, item: pytest.Item) -> Generator[None, None, None]:
+        """Check that a test's faults went to the server that its application uses."""
         fixtures = getattr(item, "fixturenames", ())
         others = {pool: group for pool in self._pools if (group := pool.bystander(fixtures))}
         services = [pool.service for pool in self._pools if others and pool.is_service]
@@ -287,7 +290,7 @@ def _parse_directives(lines: Iterable[str]) -> Config:
 
 @contextmanager
 def recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ...]]]]:
-    """The `record` of each. Its start does not count as a manipulation."""
+    """Record the commands that each server gets within the block. That does not count as a fault."""
     with ExitStack() as blocks:
         lists = []
         for group in services:
@@ -299,11 +302,15 @@ def recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ..
 
 
 def is_manipulated(group: NodeGroup) -> bool:
+    """Whether the current test has injected a fault into this server, or moved its clock."""
     return any(process.is_manipulated for process in processes_of(group))
 
 
 def object_to(item: pytest.Item, fixture: str, group: NodeGroup, *, is_marked: bool) -> None:
-    """Fail only if no client can have met the fault. Otherwise the test may use two servers on purpose."""
+    """Report a test that disturbs one server, while its application uses another.
+
+    It fails only if no client can have met the fault. Otherwise it may use two servers on purpose.
+    """
     cure = (
         "Its marker starts another server; put directives in shoal_config instead."
         if is_marked

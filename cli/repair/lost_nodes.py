@@ -76,6 +76,7 @@ def _absent_key_holders(view: Topology) -> set[str]:
 
 
 def _slots_of_primary(node: LiveNode) -> int:
+    """Return the slots that a replica would claim with TAKEOVER: its primary's, in its own view."""
     return sum(line.slot_bits for line in node.view if line.id == node.line.primary_id)
 
 
@@ -134,7 +135,10 @@ def _running(view: Topology) -> set[str]:
 
 
 def _lost_quorums(view: Topology) -> set[str]:
-    """Return the members of each list of voters or keepers of which no majority is running."""
+    """Return the members of each quorum that has lost its majority.
+
+    `cluster_voters` elect replicas. `cluster_keepers` save the metadata that fences stale nodes.
+    """
     running = _running(view)
     groups = (node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers"))
     return {node for group in groups if not is_majority(frozenset(group), running) for node in group}

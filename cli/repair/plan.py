@@ -12,13 +12,11 @@ There are two kinds of repair:
 Keys outside a slot's only owner are *stray* if the owner is not migrating the slot. No client is sent to
 them, so they may be outdated. They may also be the only copies, so they are discarded only on request.
 
-No repair moves a whole database. So a home slot stays with its only owner, or else goes to the node that has
-the database.
+A database above 0 lives whole on the owner of one slot, its home slot, and no repair moves it. So that slot
+stays with its only owner, or else goes to the node that has the database.
 
 Source for the choice of owner: the behavior of `redis-cli --cluster fix` 7.0. That tool differs in one case:
 after an interrupted reshard, it moves the keys back if the source has more of them.
-
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

@@ -187,6 +187,7 @@ class Repairer:
         }
 
     async def _wait_until_serving(self) -> None:
+        """Give the primaries some time to leave CLUSTERDOWN, in which they would refuse MIGRATE."""
         nodes = self._cluster.view.primaries
         links = {node.address: self._cluster.connection(node.id) for node in nodes}
         with trio.move_on_after(_SERVING_TIMEOUT) as waiting:
@@ -210,6 +211,7 @@ class Repairer:
             self.keys_moved += mover.keys_moved
 
     async def _discard(self, repairs: Sequence[Repair]) -> None:
+        """Delete the keys outside each slot's owner, for --erase-stray-keys."""
         for repair in self._not_failed(repairs):
             try:
                 self.keys_discarded += await discard_strays(self._cluster, repair)

@@ -78,6 +78,7 @@ class Copier:
             self.printer.line(f"   function library {text_of(name)}: loaded")
 
     async def _restore_functions(self, member: Client) -> None:
+        """Copy all function libraries with FUNCTION DUMP and RESTORE, or warn."""
         (dump,) = await member.call_many([("FUNCTION", "DUMP")])
         if isinstance(dump, bytes):
             self._require_taken(*await self.link.call_many([("FUNCTION", "RESTORE", dump)]))

@@ -113,6 +113,7 @@ class Comparison:
         return [replace(each, all_share=all_share) for each in found if len(each.variants) > 1]
 
     def _sharing(self) -> Iterator[Difference]:
+        """Compare `cluster-shared-state`, if any node has it on."""
         known = [node for node in self.nodes if self.settings[node.id].directives]
         if any(self._has_on(node.id, SHARING) for node in known):
             yield self._availability("sharing", SHARING, known)
@@ -134,6 +135,7 @@ class Comparison:
             yield Difference("functions", f"the function library {text_of(name)}", _numbered(values))
 
     def _persistence(self) -> Iterator[Difference]:
+        """Compare the persistence of the primaries, and of the replicas whose primary uses that kind."""
         for name in PERSISTENCE:
             switch = "save" if name == "save" else "appendonly"
             nodes = [
@@ -145,6 +147,7 @@ class Comparison:
             yield self._directive("persistence", name, nodes)
 
     def _eviction(self) -> Iterator[Difference]:
+        """Compare the eviction policy, and `maxmemory`: within each shard if all nodes have a limit."""
         writers = self._writers()
         limited = [node for node in writers if self._has_on(node.id, "maxmemory")]
         shards: dict[str, list[LiveNode]] = {}
@@ -165,6 +168,8 @@ class Comparison:
             yield self._availability("databases", "cluster-databases", known)
 
     def _stemmers(self) -> Iterator[Difference]:
+        """Compare the releases of PyStemmer, which may stem a word differently, if there is an index."""
+
         def release(node: LiveNode) -> str:
             return self.settings[node.id].stemmer or ""
 

@@ -97,9 +97,10 @@ async def pass_on_settings(
 
 
 async def _save_members(links: Sequence[Client], changed: Collection[str], printer: Printer) -> None:
-    """The new node began with the members' command line and file, so they have the rest in memory only.
+    """Make the local members save the settings that the new node has just copied from them.
 
-    After a restart, only the new node would have it. With two passwords, the cluster could not even start.
+    It began with their command line and file, so they had those settings in memory only. After a restart,
+    only the new node would have them. With two passwords, the cluster could not even start.
     """
     printer.warning("The members had settings in memory only. They save them now, so that all start alike.")
     for link in links:

@@ -68,6 +68,7 @@ async def save_settings(
 
 
 async def _save(link: Client, command: str, obstacle: str) -> str:
+    """Run a command that saves settings, unless there is an `obstacle`. Return advice, or "" if it ran."""
     if not obstacle:
         (reply,) = await link.call_many([command.split()])
         if not isinstance(reply, ReplyError):
@@ -81,6 +82,7 @@ def _exposure(path: str) -> str:
 
 
 def _own_users(settings: Settings) -> set[bytes]:
+    """Return the names of the users that somebody has configured."""
     users = (settings.users or {}).values()
     return {user.name for user in users if not user.is_initial(settings.value("requirepass"))}
 

@@ -143,6 +143,7 @@ class Session:
         return reply
 
     def note_one_node(self, command: Sequence[bytes], node: Address | str) -> None:
+        """Tell the user if a command reaches only one node of the cluster."""
         if is_per_node(command):
             self._say_one_node(command[0].upper().decode(), node)
 
@@ -151,6 +152,7 @@ class Session:
             self._client.close()
 
     def _run_on_shards(self, command: Sequence[bytes]) -> Frame:
+        """Run a command such as KEYS on all primaries, and merge the replies."""
         try:
             with open_shards(self.seeds, self.open) as shards:
                 if command[0].upper() in READS_ALL_KEYS:
@@ -222,6 +224,7 @@ class Session:
         return self._client
 
     def _log_in(self, address: Address | str, timeout: float | None) -> BlockingClient:
+        """Connect, and repeat the session's AUTH and HELLO."""
         client = BlockingClient(address, timeout=timeout, connect_timeout=self._timeout, tls=self._tls)
         for name, greeting in sorted(self._greetings.items()):
             client.send(greeting)
@@ -230,6 +233,7 @@ class Session:
         return client
 
     def _plain_address(self, node: Address | str) -> Address | None:
+        """Return the address of a local node's proxy, which serves the databases above 0."""
         if self._local is None or not isinstance(node, Address) or node.port not in self._local.ports:
             return None
         return Address(node.host, port) if (port := plain_port(self._local, node.port)) else None

@@ -47,6 +47,7 @@ def _any_key(replies: Sequence[Frame]) -> Frame:
 
 
 def _on_all(replies: Sequence[Frame]) -> Frame:
+    """Merge replies to SCRIPT EXISTS: a script exists only if every primary has it."""
     answers = zip(*(reply.items for reply in replies), strict=False)
     return Frame("*", items=tuple(min(each, key=lambda answer: answer.data) for each in answers))
 

@@ -40,6 +40,7 @@ class ForkedNode:
         self._channel.send(encode([argv, variables]), socket.MSG_NOSIGNAL)
 
     def poll(self) -> int | None:
+        """Return the exit status that the launcher has reported, or None while the node runs."""
         # If a child is killed before it has read its arguments, a reset precedes its status.
         with self._lock, suppress(BlockingIOError, ConnectionResetError):
             if self.returncode is None:
@@ -130,6 +131,7 @@ class Launcher:
         return node
 
     def _send_request(self, launch: Launch, channel: socket.socket) -> None:
+        """Ask the launcher to fork. It gets the node's channel, directory and streams as descriptors."""
         with ExitStack() as files:
             directory = os.open(launch.home, os.O_RDONLY)
             files.callback(os.close, directory)
@@ -146,6 +148,7 @@ class Launcher:
         self._reap_if_unused()
 
     def _reap_if_unused(self) -> None:
+        """End the launcher once it is closed, and has no node whose exit it must report."""
         if self._is_closed and not self._nodes:
             self._process.kill()  # it may still be importing
             self._process.wait()

@@ -62,6 +62,7 @@ class LauncherCache:
                 return []
 
     def _launcher_for(self, context: _Context, launches: Sequence[Launch]) -> Launcher | None:
+        """Return a launcher for this context, replacing an outdated one. None if forking would not pay."""
         is_worthwhile = len(launches) > 1 or context == self._previous_context
         self._previous_context = context
         if self._launcher is not None and context == self._launcher_context:

@@ -65,10 +65,12 @@ class Actions:
         self._observation = self._observing.enter_context(block)
 
     def do_stop_observing(self) -> tuple[object, ...]:
+        """Return the run's commands, and whether each remaining key has a TTL."""
         self._observing.close()
         return self._observation.commands, self._observation.has_ttl
 
     def _start_over(self, keys: SavedKeys) -> None:
+        """Before a rerun of the command, undo all faults, and restore the keys of the first run."""
         with suppress(Error):
             self.do_clear_faults()
         if self._never_fired_at_first is None:
@@ -86,6 +88,7 @@ class Actions:
         self._faults.append(block)
 
     def do_clear_faults(self) -> None:
+        """End all faults of `shoal fault`. Raises Error if one has matched no command."""
         known = len(self._never_fired)
         while self._faults:
             try:
@@ -114,6 +117,7 @@ class Actions:
         self._group.set_time(when, stopped=stopped)
 
     def do_reset(self) -> None:
+        """End all faults and any recording, and reset the server, for `shoal reset`."""
         self._commands = None
         with ExitStack() as steps:  # in reverse, and even if a fault never fired
             steps.callback(self._server.publish)

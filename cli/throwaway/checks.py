@@ -63,12 +63,14 @@ class Checks:
         return status or int(not passes)
 
     def _check_cluster(self, run: Run) -> bool:
+        """Report the run's commands that a cluster would refuse. Return whether the check passes."""
         report = ClusterReport(self._baseline)
         report.add(*RefusalFinder().check(map(Step, run.observation.commands)))
         _print(report.lines())
         return report.conclude(accepts=self._options.accept)
 
     def _explore(self, subject: _RepeatableCommand, first: Run) -> bool:
+        """Rerun the command once for each fault, and report. Return whether no new bug remains."""
         exploration = Exploration(subject, first, self._baseline, set())
         if first.steps:
             exploration.check_clean(subject.run(None))
@@ -104,6 +106,7 @@ class _RepeatableCommand:
         return f"--max-faults {limit}"
 
     def run(self, injection: Injection | None) -> Run:
+        """Rerun the command with one fault or none, and return what it sent and how it ended."""
         if injection is not None:
             print("+", end="", file=sys.stderr, flush=True)
         self._command.request("start_observing", injection=injection)

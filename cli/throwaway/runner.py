@@ -150,6 +150,8 @@ class Command:
             return status, output.read().decode(errors="replace")
 
     def _start(self, **options: Any) -> subprocess.Popen[bytes]:
+        """Start the command with its usual signal handling, and tell the supervisor its pid."""
+
         def prepare() -> None:
             # The child reports itself, so that the supervisor knows it whenever this process is killed.
             self._supervisor.write(encode(os.getpid()))

@@ -7,6 +7,7 @@
 - liveness.py: whether a node that does not answer is down.
 - plain_ports.py, client_ports.py: finding one kind of port from the other.
 - health.py, advice.py, reports.py: the checks of `shoal check`, and their output.
+- conditions.py, outages.py, durability.py, remedies.py: problems that nodes report in INFO, and what helps.
 - slot_plans.py, load_plans.py: which node should get which slots.
 - creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.
 

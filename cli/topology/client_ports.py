@@ -1,10 +1,7 @@
-"""Find a cluster's client ports from one of its plain ports, which hides the cluster on purpose.
+"""Find a node's `port` or `tls-port` from its plain port, a proxy that poses as a standalone server.
 
 INFO there still has the listeners and the run id of one node, but not its host. A tunnel or a load balancer
 may also stand in between. So an address counts only if its cluster has the node with that run id.
-
-A *client port* is a node's `port` or `tls-port`. A *plain port* is its proxy for clients without cluster
-support.
 """
 
 from __future__ import annotations

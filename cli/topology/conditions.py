@@ -1,7 +1,6 @@
-"""The conditions that a node reports in INFO reasons. The tool need not know one to report it. No I/O.
+"""Parses INFO reasons, in which a node lists its own problems, like the conditions of Kubernetes. No I/O.
 
-A condition that stops "upkeep" affects only background work, and one that stops "rollout" only the readiness
-probe.
+The tool need not know a condition to report it.
 """
 
 from __future__ import annotations
@@ -22,10 +21,11 @@ _CONFIGURED_LIMITS = frozenset({"memory-full", "max-clients", "outside-primary"}
 
 
 class Condition(NamedTuple):
-    """One active condition. `shoal.node.server.conditions.condition` explains the fields."""
+    """One active problem of a node. `nodes` and `slots` are those involved, and `command` fixes it."""
 
     code: str
     stops: str
+    """What it impairs. "rollout" is only the readiness probe, and "upkeep" only background work."""
     message: str
     remedy: str
     nodes: frozenset[str] = frozenset()

@@ -181,7 +181,7 @@ def all_vote(nodes: Sequence[LiveNode]) -> bool:
 
 
 async def wait_for_voters(links: Sequence[Client]) -> None:
-    """Wait until every node has the vote that its directives ask for. The caller sets the timeout."""
+    """In a cluster where all nodes vote, wait until each lists all as voters. There is no timeout."""
     while all_vote(nodes := await for_each(links, read_node)):
         ids = {node.id for node in nodes}
         if all(

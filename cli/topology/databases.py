@@ -1,4 +1,4 @@
-"""Whole databases: each database above 0 lives on the owner of its home slot. No I/O."""
+"""Databases above 0, which are not sharded. Each lives whole on the owner of its home slot. No I/O."""
 
 from __future__ import annotations
 

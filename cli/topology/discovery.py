@@ -1,7 +1,4 @@
-"""Discover a cluster from one seed node, connect to all its nodes and read their views.
-
-A database above 0 can live whole on one shard, the owner of its *home slot*.
-"""
+"""Discover a cluster from one seed node, connect to all its nodes and read their views."""
 
 from __future__ import annotations
 
@@ -59,7 +56,7 @@ class Cluster:
         self._endpoint_type: EndpointType | None = None
         self._plain_connections: dict[str, Client] = {}
         self._home: str | None = None
-        """The owner of the selected database, if that is a whole one."""
+        """The ID of the primary that has all keys of the selected database. None if they are sharded."""
         self.view = Topology(seed, ())
 
     def connection(self, node_id: str) -> Client:
@@ -122,7 +119,10 @@ class Cluster:
         return True
 
     async def select(self, database: int) -> None:
-        """Choose the database of `key_owners` and `key_connection`."""
+        """Choose the database of `key_owners` and `key_connection`.
+
+        With several shards, a database above 0 is served only by the nodes' proxy, the plain port.
+        """
         self._home = None
         if (primary := self.view.single_shard) is not None:
             await self.connection(primary.id).select(database)
@@ -153,7 +153,7 @@ class Cluster:
             raise
 
     def home_of(self, database: int) -> str:
-        """The id of the primary of a whole database."""
+        """Return the ID of the primary that has all keys of a database above 0."""
         slot = home_slot(database)
         if not (owners := self.view.owners(among=1 << slot).get(slot)):
             raise UnavailableError(f"no primary of database {database} answers; see shoal why db{database}")
@@ -207,6 +207,7 @@ class Cluster:
         return any(await for_each(others, reconnect))
 
     async def _read_first(self, address: Address, connected: Client | None) -> tuple[LiveNode, Client]:
+        """Read the node that lists the others, and learn which kind of address it gives to clients."""
         link = connected or await connect(address, self.credentials)
         try:
             node = await read_node(link)

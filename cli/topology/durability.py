@@ -1,6 +1,6 @@
 """Reads from INFO why a shard in durable mode waits, and whether it is set up badly. No I/O.
 
-A *condition* is a problem that a node reports about itself in INFO.
+Such a shard acknowledges a write only when `cluster-durable-replicas` replicas have it.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ class DurableProblem:
 
 
 def find_durable_problems(view: Topology, states: States) -> Iterator[DurableProblem]:
+    """Yield each shard's mismatched settings, missing leader and missing replicas."""
     shards: dict[str, list[LiveNode]] = {}
     for node in view.nodes:
         if "role" in states.get(node.id, {}):
@@ -57,6 +58,7 @@ def find_durable_problems(view: Topology, states: States) -> Iterator[DurablePro
 
 
 def needed_replicas(state: Mapping[str, str]) -> int:
+    """Return how many replicas must confirm each write. It is 0 outside durable mode."""
     text = state.get("durable_replicas", "")
     return int(text) if text.isdecimal() and len(text) <= 2 else 0
 
@@ -133,7 +135,7 @@ def _no_write_quorum(
     advice, command = replica_remedy(view, states, node)
     lost = _lost_keepers(view, state)
     if down and linked >= needed and not node.listed_ids("cluster_keepers"):
-        # Without a fencing table to fence the lost members, only forgetting them lets others count.
+        # Without the voters' metadata to fence lost members, only forgetting them lets others count.
         advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
         lost = down
     return DurableProblem(
@@ -148,7 +150,7 @@ def _no_write_quorum(
 
 
 def _lost_keepers(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
-    """Return the keepers of the fencing table that are down, if the others are no quorum."""
+    """Return the voters that are down, if too few are left to save the metadata that fences nodes."""
     return down_among(view, subjects_of(state, "no-record-quorum"))
 
 

@@ -66,6 +66,7 @@ def check(view: Topology, counts: KeyCounts | None = None) -> Health:
 
 
 def _multiple_owners(view: Topology, counts: KeyCounts) -> dict[int, list[str]]:
+    """Map each slot that several primaries claim or have keys of to their addresses."""
     suspects = {slot for slot, holders in counts.items() if holders}.union(slots_of(view.contested_bits))
     claimants = view.owners(among=bits_of(suspects))
     owners = {slot: {*claimants.get(slot, ()), *counts.get(slot, ())} for slot in suspects}

@@ -1,7 +1,4 @@
-"""Count the keys that nodes hold per slot, including slots that they do not own.
-
-A *whole database* is one above 0. All its keys are on one shard, the owner of its *home slot*.
-"""
+"""Count the keys that nodes hold per slot, including slots that they do not own."""
 
 from __future__ import annotations
 
@@ -36,16 +33,16 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
 
 
 async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
-    """Count the keys that move with each slot, including those of a database whose home slot it is."""
+    """Count the keys that move with each slot. A database above 0 moves whole, with its home slot."""
     counts = await count_keys(cluster.connection(node_id), slots)
     whole = keys_by_home_slot(cluster.view.find(node_id))
     return [keys + whole[slot] for slot, keys in zip(slots, counts, strict=True)]
 
 
 async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
-    """The memory of each slot, with its whole database. It comes from the node's statistics if they have it.
+    """Estimate the memory that moves with each slot, from the node's statistics if it has them.
 
-    Otherwise the slots are sampled, and the whole databases divide the rest of the dataset by their keys.
+    Otherwise the slots are sampled, and the databases above 0 divide the rest of the dataset by their keys.
     """
     node = cluster.view.find(node_id)
     link = cluster.connection(node_id)

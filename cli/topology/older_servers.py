@@ -1,9 +1,6 @@
 """Infers conditions and event tags for servers that do not report them: Redis, Valkey, and Shoal before 0.5.
 
 Only this module matches on the wording of a node's conditions and events. Released wording cannot change.
-
-A condition that stops "upkeep" affects only background work, and one that stops "rollout" only the readiness
-probe.
 """
 
 from __future__ import annotations
@@ -26,6 +23,7 @@ _EVENT_PHRASES = {
 
 
 def infer_tags(event_text: str) -> tuple[Tag, ...]:
+    """Derive from an event's wording the tags that a current node would send with it."""
     return *error_tags(event_text), *(tag for tag, phrase in _EVENT_PHRASES.items() if phrase in event_text)
 
 
@@ -64,5 +62,6 @@ def _membership_conditions(fields: Mapping[str, str]) -> Iterator[dict[str, str]
 
 
 def _row(code: str, stops: str, message: str, remedy: str) -> dict[str, str]:
+    """Build a condition. It `stops` all "keys", "some" commands, or only background work ("upkeep")."""
     nodes = " ".join(_NODE_ID.findall(message))
     return {"name": code, "stops": stops, "text": message, "cure": remedy, "nodes": nodes}

@@ -1,8 +1,6 @@
 """Finds the shards whose primary answers, but serves no keys or completes no writes.
 
-The slot map cannot show such an outage, so `shoal check` and `shoal fix` also read the nodes' conditions.
-
-A *condition* is a problem that a node reports about itself in INFO.
+The slot map cannot show such an outage, so `shoal check` and `shoal fix` also read INFO reasons.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node's plain port, which is the only way to the keys of a whole database."""
+"""A node's plain port: its proxy for clients without cluster support, and for databases above 0."""
 
 from __future__ import annotations
 

@@ -29,6 +29,7 @@ async def are_one_cluster(links: Links) -> bool:
 
 
 async def read_replacements(links: Links) -> Replacements | None:
+    """Find out whether these nodes are one cluster in which some have come back empty."""
     return find_replacements(await for_each(list(links.values()), read_node))
 
 

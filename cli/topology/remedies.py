@@ -1,8 +1,4 @@
-"""Builds the commands and the advice that `shoal why`, `shoal check` and `shoal fix` share. No I/O.
-
-A *condition* is a problem that a node reports about itself in INFO. A condition that stops "upkeep" affects
-only background work, and one that stops "rollout" only the readiness probe.
-"""
+"""Builds the commands and the advice that `shoal why`, `shoal check` and `shoal fix` share. No I/O."""
 
 from __future__ import annotations
 

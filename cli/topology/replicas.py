@@ -1,7 +1,4 @@
-"""Ranks the replicas that could replace a primary. No I/O.
-
-A *condition* is a problem that a node reports about itself in INFO.
-"""
+"""Ranks the replicas that could replace a primary. No I/O."""
 
 from __future__ import annotations
 
@@ -12,9 +9,10 @@ from shoal.cli.topology.views import LiveNode
 
 
 def newest_first(replicas: Sequence[LiveNode], states: States) -> list[LiveNode]:
-    """Sort replicas by their latest write.
+    """Sort replicas by their latest write, to choose the one to promote.
 
-    The data stamp counts before the replication offset, because an AOF restores only the stamp.
+    `cluster_data_stamp` has the epoch and the time of a node's data. It counts before the replication offset,
+    because an AOF restores only the stamp.
     """
     has_stamps = all("cluster_data_stamp" in node.state for node in replicas if node.keys)
 

@@ -43,7 +43,7 @@ class StandaloneNode:
 
     @property
     def replicas(self) -> list[ListedReplica]:
-        """A client that only downloads a snapshot is listed too, but without a port."""
+        """The replicas in INFO, without clients that only download a snapshot and so have no port."""
         lines = (line for name, line in self.info.items() if name.removeprefix("slave").isdecimal())
         listed = [dict(field.partition("=")[::2] for field in line.split(",")) for line in lines]
         return [

@@ -247,6 +247,7 @@ class LiveNode:
 
     @property
     def keeps_layout(self) -> bool:
+        """Whether the node has `cluster-layout`, with which the cluster assigns roles and slots itself."""
         return bool(self.state.get("cluster_layout"))
 
     @property

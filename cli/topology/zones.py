@@ -31,7 +31,7 @@ def shard_zones(view: Topology, primary: LiveNode, zones: Zones) -> list[str | N
 
 
 def choose_primary(view: Topology, zone: str | None, zones: Zones) -> LiveNode:
-    """The primary for a new replica: one without any, or else one whose shard is not in this zone yet."""
+    """Choose the primary for a new replica: one without any, or else one whose shard lacks this zone."""
     if zone is None:
         return view.least_replicated_primary()
 

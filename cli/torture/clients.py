@@ -52,6 +52,7 @@ class _SlotClient:
         self._links: dict[Node, Client] = {}
 
     async def run(self, workload: Workload) -> None:
+        """Send requests until cancelled. After a failure, try a random node."""
         pace = self._testbed.settings.pace
         try:
             while True:
@@ -97,6 +98,7 @@ class _SlotClient:
             raise CliError(f"{link.address} is not the primary")
 
     async def _send(self, request: KeyRequest, node: Node, *, is_asking: bool) -> Operation:
+        """Send one attempt at a request to a node, and add it to the history."""
         settings = self._testbed.settings
         if node not in self._links:
             self._links[node] = await connect(node.workload_address, NO_LOGIN, timeout=self._timeout)

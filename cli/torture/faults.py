@@ -141,6 +141,7 @@ def _prepare_sync(testbed: Testbed, primary: Node, replicas: list[Node], fault: 
 
 
 def _prepare_layout(testbed: Testbed, fault: Fault) -> Injection:
+    """Prepare a change of `cluster-layout` to another number of shards, which the nodes carry out."""
     others = [each for each in testbed.settings.layouts if each.shards != testbed.layout.shards]
     layout = others[fault.choice % len(others)]
     node = testbed.nodes[fault.choice % len(testbed.nodes)]
@@ -191,6 +192,7 @@ async def _cut(testbed: Testbed, directions: Sequence[Direction], seconds: float
 
 
 def _prepare_reshard(testbed: Testbed, view: Topology, source: LiveNode, fault: Fault) -> Injection:
+    """Prepare the move of a few slots, starting at one that clients use, to another primary."""
     others = (node for node in view.primaries if node is not source and node.line.slot_bits)
     targets = sorted(others, key=lambda node: node.line.ranges)
     target = targets[fault.choice % len(targets)]

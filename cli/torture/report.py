@@ -1,7 +1,4 @@
-"""Present a round as text, as JSON and as files.
-
-A *round* is one seeded run of `shoal torture`: clients append to lists and read them while faults strike.
-"""
+"""Presents one round of `shoal torture`, a seeded series of faults under load, as text, JSON and files."""
 
 from __future__ import annotations
 
@@ -30,6 +27,7 @@ _TITLES = {
 
 
 def print_round(result: Round, printer: Printer) -> None:
+    """Print a table of the faults, the clients' totals, and one example of each anomaly."""
     lost = _lost_by_incident(result)
     rows = [
         [
@@ -131,6 +129,7 @@ def save_round(result: Round, directory: Path) -> None:
 
 
 def _lost_by_incident(result: Round) -> Counter[Incident | None]:
+    """Count the lost writes by the fault that they are blamed on."""
     return Counter(result.incident_of(each) for each in result.findings if each.anomaly is Anomaly.LOST)
 
 

@@ -1,7 +1,4 @@
-"""What happened in a round, and whether the server passed. No I/O.
-
-A *round* is one seeded run of `shoal torture`: clients append to lists and read them while faults strike.
-"""
+"""What happened in one round of `shoal torture`, and whether the server passed. No I/O."""
 
 from __future__ import annotations
 
@@ -51,12 +48,15 @@ class Evictions:
     operations: int
 
     def is_excessive(self, maxmemory: int) -> bool:
+        """Whether the nodes evicted more than the writes of the same period needed."""
         written = self.written_keys * FILLER_BYTES + self.operations * _BYTES_PER_OPERATION
         return self.evicted_keys * FILLER_BYTES > MAX_EVICTED_SHARE * written + _BATCH_SHARE * maxmemory
 
 
 @dataclass
 class Round:
+    """One cluster's life: clients append to lists and read them, while the faults of one seed strike."""
+
     settings: Settings
     seed: int
     began: datetime
@@ -106,6 +106,7 @@ class Round:
 
     @cached_property
     def counts(self) -> dict[str, int]:
+        """The totals of the report: operations by outcome, anomalies, evictions and faults."""
         counts = {f"{outcome}_{kind}": 0 for kind in ("writes", "reads") for outcome in Outcome}
         counts |= dict.fromkeys(["confirmed_writes", *Anomaly, "lost_confirmed"], 0)
         for operation in self.history.operations:
@@ -145,6 +146,7 @@ class Round:
         return 1 - sum(end - start for start, end in self.outages) / (self.seconds * len(self.settings.tags))
 
     def longest_outage(self, incident: Incident) -> float:
+        """Return the most seconds for which a slot took no write, around this fault."""
         until = incident.recovered or self.seconds
         lengths = (end - start for start, end in self.outages if start < until and end > incident.began)
         return max(lengths, default=0.0)

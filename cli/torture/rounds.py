@@ -127,6 +127,7 @@ async def _counting_evictions(
 
 
 async def _measure_stalls(result: Round) -> None:
+    """Measure how late this process wakes up. It runs the proxies, so a delay stalls the network."""
     while True:
         due = trio.current_time() + _STALL_PROBE_SECONDS
         await trio.sleep_until(due)
@@ -135,6 +136,7 @@ async def _measure_stalls(result: Round) -> None:
 
 @contextmanager
 def _recording_problems(result: Round) -> Iterator[None]:
+    """Turn a CliError in the block into a failure of the round, so that the data is still checked."""
     try:
         yield
     except OutputError:

@@ -30,6 +30,7 @@ def divert(testbed: Testbed, view: Topology, fault: Fault, spared: Node) -> Faul
 
 
 async def measure(node: Node, view: Topology, now: float) -> Footprint:
+    """Read the node's memory and descriptors after a fault, for the check for leaks."""
     async with connected(node.address, NO_LOGIN) as link:
         info = parse_info(expect_text(await link.call("INFO", "server", "memory")))
     (live,) = (each for each in view.nodes if each.line.port == node.announced.port)

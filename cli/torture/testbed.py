@@ -133,6 +133,7 @@ class Testbed:
         await for_each(nodes, self._open_proxies)
 
     async def _open_proxies(self, node: Node) -> None:
+        """Wait until a started node answers, and then let other nodes reach it."""
         with trio.move_on_after(_START_TIMEOUT) as deadline:
             while not await _replies(node):
                 node.require_running()
