@@ -174,7 +174,7 @@ class IndexCopier:
         """
         shards = []
         for node in self._cluster.view.primaries[1:]:
-            if node.line.slot_bits:  # one without slots keeps its indexes for a while after a flush
+            if node.entry.slot_bits:  # one without slots keeps its indexes for a while after a flush
                 with suppress(ReplyError):  # another kind of server, which gets no definitions
                     shards.append(await read_definitions(self._cluster.connection(node.id)))
         return shards

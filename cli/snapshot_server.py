@@ -59,14 +59,14 @@ async def open_snapshot_server() -> AsyncIterator[SnapshotServer]:
     password = secrets.token_hex()  # other users of this machine must not read the snapshots
     try:
         with (
-            TemporaryDirectory(prefix="shoal-") as home,
-            Server(directory=home, password=password, config=_CONFIG) as server,
+            TemporaryDirectory(prefix="shoal-") as folder,
+            Server(directory=folder, password=password, config=_CONFIG) as server,
         ):
             address = Address(server.host, server.port)
             async with connected(address, Credentials(password=password)) as link:
                 with closing(BlockingClient(address)) as client:
                     client.call("AUTH", password)
-                    yield SnapshotServer(server, Path(home, "dump.rdb"), link, client)
+                    yield SnapshotServer(server, Path(folder, "dump.rdb"), link, client)
     except Error as problem:
         raise CliError("cannot run a server to read snapshots", str(problem).splitlines()[-1:]) from problem
 

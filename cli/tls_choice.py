@@ -21,8 +21,8 @@ def choose_tls(options: Namespace) -> TlsOptions | None:
         return _given(options)
     directory = _local_directory(options)
     if directory is not None:
-        recorded = load_state(directory)
-        uses_tls = options.tls if recorded is None else recorded.tls
+        saved = load_state(directory)
+        uses_tls = options.tls if saved is None else saved.tls
         if uses_tls:
             return client_options(directory)
     return TlsOptions() if options.tls else None

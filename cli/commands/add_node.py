@@ -15,18 +15,18 @@ from shoal.cli.local.single_nodes import configured_password, start_new_node
 from shoal.cli.local.state import require_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
-from shoal.cli.settings.joining import pass_on_settings, reach
+from shoal.cli.settings.joining import connect_to_new_node, copy_settings
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.creation import require_empty, wait_for_voters
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
-from shoal.cli.topology.health import check
+from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.lost_nodes import has_rejoined
 from shoal.cli.topology.peers import read_peer_address
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
-from shoal.cli.topology.reports import describe, report
+from shoal.cli.topology.reports import describe_nodes, print_check
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.topology.zones import choose_primary, read_zones, shard_zones
@@ -57,7 +57,7 @@ async def run_add_node(
         passwords = [configured_password(start_in, new.port)]
     async with (
         open_cluster(seed, credentials) as cluster,
-        reach(new, credentials, () if own_settings else passwords) as newcomer,
+        connect_to_new_node(new, credentials, () if own_settings else passwords) as newcomer,
     ):
         link = newcomer.link
         if _lets_nodes_join(cluster.view):  # one that is joining learns the slots in a moment
@@ -65,8 +65,8 @@ async def run_add_node(
         view = cluster.view
         await _refuse_swapped(view, link)
         printer.step(f"Adding node {new} to cluster {seed}")
-        health = check(view)
-        report(view, health, printer)
+        health = check_slots(view)
+        print_check(view, health, printer)
         require_readable_owners(view)
         if not health.sound:
             raise CliError(
@@ -85,7 +85,7 @@ async def run_add_node(
         local_ids = (
             () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
         )
-        await pass_on_settings(
+        await copy_settings(
             cluster, newcomer, node, primary, printer, only_functions=own_settings, local_ids=local_ids
         )
         if primary is not None:
@@ -104,13 +104,13 @@ async def run_add_node(
             await wait_until({new: link}, accepts_commands)
             await wait_for_voters([cluster.connection(each.id) for each in cluster.view.nodes])
         printer.ok("New node added correctly.")
-        printer.document({"nodes": describe(cluster.view)})
+        printer.document({"nodes": describe_nodes(cluster.view)})
     return 0
 
 
 def _lets_nodes_join(view: Topology) -> bool:
     """Whether empty nodes may join this cluster by themselves, even while this command runs."""
-    return view.single_shard is not None or view.nodes[0].keeps_layout
+    return view.single_shard is not None or view.nodes[0].is_self_managing
 
 
 async def _read_new_node(view: Topology, link: Client) -> LiveNode:
@@ -132,9 +132,10 @@ async def _read_new_node(view: Topology, link: Client) -> LiveNode:
 
 def _is_spare_of(view: Topology, node: LiveNode) -> bool:
     """Whether the node has joined this self-managing cluster already, and has no role yet."""
-    is_member = node.keeps_layout and node.state.get("cluster_id") == view.nodes[0].state.get("cluster_id")
-    is_empty = not (node.line.ranges or node.keys or view.replicas_of(node.id))
-    return is_member and node.line.is_primary and is_empty
+    cluster_id = view.nodes[0].cluster_info.get("cluster_id")
+    is_member = node.is_self_managing and node.cluster_info.get("cluster_id") == cluster_id
+    is_empty = not (node.entry.ranges or node.keys or view.replicas_of(node.id))
+    return is_member and node.entry.is_primary and is_empty
 
 
 async def _refuse_swapped(view: Topology, new: Client) -> None:
@@ -144,7 +145,7 @@ async def _refuse_swapped(view: Topology, new: Client) -> None:
     """
     if len(view.nodes[0].view) == 1 and not view.claimed_bits:
         with suppress(NotInClusterModeError):
-            if any(line.ranges for line in (await read_node(new)).view):
+            if any(entry.ranges for entry in (await read_node(new)).view):
                 raise CliError(
                     f"{view.seed} is empty, and {new.address} is in a cluster; "
                     f"name the new node first: shoal add-node {view.seed} {new.address}"
@@ -192,15 +193,15 @@ async def _wait_until_joined(
             view = await cluster.load()
             links = {node.address: cluster.connection(node.id) for node in view.nodes}
             await nudger.nudge(links, {node.address: node.view for node in view.nodes})
-            seen = [line for node in view.nodes for line in node.view if line.id == new.id]
+            seen = [entry for node in view.nodes for entry in node.view if entry.id == new.id]
             everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
-            has_role = all(role in (None, line.primary_id) for line in seen)
-            has_met = everywhere and any(line.id == met.id for line in view.find(new.id).view)
-            if has_met and has_role and not any("handshake" in line.flags for line in seen):
+            has_role = all(role in (None, entry.primary_id) for entry in seen)
+            has_met = everywhere and any(entry.id == met.id for entry in view.find(new.id).view)
+            if has_met and has_role and not any("handshake" in entry.flags for entry in seen):
                 return
             await trio.sleep(POLL_SECONDS)
     refuse_if_running(cluster.view, [new.id])
     failure = f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds"
-    if any(line.is_addressable and not line.is_myself for line in (await read_node(link)).view):
+    if any(entry.is_addressable and not entry.is_myself for entry in (await read_node(link)).view):
         raise CliError(f"{failure}, although it reaches the cluster", _NOT_ACCEPTED_ADVICE)
     raise CliError(f"{failure}; can the nodes reach each other's bus ports?")

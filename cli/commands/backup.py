@@ -20,10 +20,10 @@ from shoal.cli.network.snapshot_download import save_snapshot
 from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
-from shoal.cli.topology.health import Health, check
+from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.placement import Placement, read_placement
-from shoal.cli.topology.reports import report
+from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import find_standalone, standalone_entry
 from shoal.cli.topology.views import LiveNode, Topology
 
@@ -47,7 +47,7 @@ async def run_backup(
     backup = Backup(seed, credentials, printer, directory, pauses=pauses)
     files = await backup.run()
     view = backup.view
-    health = check(backup.view)
+    health = check_slots(backup.view)
     printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
     _write_nodes(directory, describe_nodes(view, count_problems(view, health)))
     if not health.sound:
@@ -78,11 +78,11 @@ async def _back_up_standalone(
     One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it.
     """
     _make_folder(directory)
-    line = dataclasses.replace(standalone_entry(address, None), id=_STANDALONE_ID)
-    name = snapshot_name(address, line.id)
+    entry = dataclasses.replace(standalone_entry(address, None), id=_STANDALONE_ID)
+    name = snapshot_name(address, entry.id)
     printer.step(f"Node {address} -> Saving RDB...")
     size = await save_snapshot(address, credentials, directory / name)
-    _write_nodes(directory, [_describe(LiveNode(line, address, 0, (line,)), 0)])
+    _write_nodes(directory, [_describe(LiveNode(entry, address, 0, (entry,)), 0)])
     _warn_of_outdated(directory, [name], printer)
     printer.ok(f"Backup created into: {directory}")
     printer.document({"directory": str(directory), "files": {name: size}, "one_moment": True})
@@ -140,7 +140,7 @@ class Backup:
         """
         placement = await self._read_placement(waits_for_migrations=True)
         missing = _missing_owners(self.view)
-        report(self.view, check(self.view), self._printer)
+        print_check(self.view, check_slots(self.view), self._printer)
         _make_folder(self._directory)
         for attempt in range(_ATTEMPTS):
             if attempt:
@@ -235,13 +235,13 @@ def _missing_owners(view: Topology) -> list[str]:
     """The addresses of the owners that were not reached, including those that the seed does not know yet."""
     claimed = view.claimed_bits
     reached = {node.id for node in view.nodes}
-    lines = [line for node in view.nodes for line in node.view if line.id not in reached]
-    return sorted({f"{line.host}:{line.port}" for line in lines if line.slot_bits & ~claimed})
+    entries = [entry for node in view.nodes for entry in node.view if entry.id not in reached]
+    return sorted({f"{entry.host}:{entry.port}" for entry in entries if entry.slot_bits & ~claimed})
 
 
 def count_problems(view: Topology, health: Health) -> int:
     """Count as redis-cli does: one for disagreement, one for uncovered slots, one per list of open slots."""
-    lists = [marks for node in view.nodes for marks in (node.line.migrating, node.line.importing) if marks]
+    lists = [marks for node in view.nodes for marks in (node.entry.migrating, node.entry.importing) if marks]
     return len(lists) + bool(health.disagreeing) + bool(health.uncovered)
 
 
@@ -251,21 +251,21 @@ def describe_nodes(view: Topology, problems: int) -> list[Mapping[str, Json]]:
 
 
 def _describe(node: LiveNode, problems: int) -> Mapping[str, Json]:
-    line = node.line
+    entry = node.entry
     fields: dict[str, Json] = {
         "name": node.id,
         "host": node.address.host,
         "port": node.address.port,
-        "replicate": line.primary_id,
-        "slots": [[first, last] if first != last else [first] for first, last in line.ranges],
+        "replicate": entry.primary_id,
+        "slots": [[first, last] if first != last else [first] for first, last in entry.ranges],
         "slots_count": node.slot_count,
-        "flags": ",".join(["witness"] if node.is_witness else sorted(line.flags - {"myself"})),
-        "current_epoch": line.config_epoch,
+        "flags": ",".join(["witness"] if node.is_witness else sorted(entry.flags - {"myself"})),
+        "current_epoch": entry.config_epoch,
     }
     if problems:
         fields["cluster_errors"] = problems
-    if line.migrating:
-        fields["migrating"] = {str(slot): peer for slot, peer in line.migrating}
-    if line.importing:
-        fields["importing"] = {str(slot): peer for slot, peer in line.importing}
+    if entry.migrating:
+        fields["migrating"] = {str(slot): peer for slot, peer in entry.migrating}
+    if entry.importing:
+        fields["importing"] = {str(slot): peer for slot, peer in entry.importing}
     return fields

@@ -45,7 +45,7 @@ async def run_call(
             if only_replicas:
                 raise CliError(f"only its primary serves database {database}; leave out --only-replicas")
             await cluster.select(database)
-            nodes = [view.find(cluster.home_of(database))]
+            nodes = [view.find(cluster.owner_of_database(database))]
             covers_all_keys = False  # the plain port follows keys that move, or gives an error
 
         async def call(node: LiveNode) -> Reply:
@@ -83,7 +83,7 @@ def _report(replies: Sequence[tuple[LiveNode, Reply]], printer: Printer) -> None
     for node, reply in replies:
         lines = format_reply(reply)
         if isinstance(reply, ReplyError):
-            if reply.code == "READONLY" and node.line.primary_id in succeeded:
+            if reply.code == "READONLY" and node.entry.primary_id in succeeded:
                 lines = ["(replicated from its primary)"]
             else:
                 printer.errors.append(f"{node.address}: {reply}")

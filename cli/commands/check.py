@@ -11,15 +11,15 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.topology.advice import advise, advise_on_migration
-from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.conditions import InfoByNode, reported_conditions
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import DurableProblem, find_durable_problems
-from shoal.cli.topology.health import check
+from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
 from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import Migration, running_migrations
 from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
-from shoal.cli.topology.reports import describe, describe_health, print_summary, report
+from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
 from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
 from shoal.cli.topology.zones import Zones, read_zones, zone_warnings
@@ -29,7 +29,7 @@ from shoal.cluster.slots import SLOT_COUNT
 class _Facts(NamedTuple):
     """What the check reads from the nodes besides CLUSTER NODES."""
 
-    states: States
+    states: InfoByNode
     key_counts: KeyCounts | None
     migrations: list[Migration]
     zones: Zones
@@ -52,9 +52,9 @@ async def run_check(
         facts = await cluster.read_despite_exits(lambda: _read_facts(cluster, search_multiple_owners))
     view = cluster.view
     states = facts.states
-    health = check(view, facts.key_counts)
+    health = check_slots(view, facts.key_counts)
     print_summary(view, printer)
-    report(view, health, printer, owners=search_multiple_owners)
+    print_check(view, health, printer, owners=search_multiple_owners)
     are_slots_sound = health.sound and not (search_multiple_owners and health.multiple_owners)
     migrations = [advise_on_migration(view, each) for each in facts.migrations]
     advice = advise(view, health) + migrations
@@ -66,12 +66,12 @@ async def run_check(
     for text in warnings:
         printer.warning(text)
     has_durable_outage = any(each.is_outage for each in durable)
-    has_displaced_owner = any(line.ranges for line in view.displaced)
+    has_displaced_owner = any(entry.ranges for entry in view.displaced)
     can_fix_help = not (has_durable_outage or health.unchecked or has_displaced_owner)
     if can_fix_help and not are_slots_sound:
         search = " --search-multiple-owners" if search_multiple_owners else ""
         printer.line(f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}")
-    if any(lost.line.id not in health.running_unread for lost in view.unreachable):
+    if any(lost.entry.id not in health.running_but_unreachable for lost in view.unreachable):
         printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
     reasons = _check_conditions(view, states, outages, printer, strict=strict) if are_slots_sound else []
     absences = list(_absences(view, states)) if strict else []
@@ -95,7 +95,7 @@ async def run_check(
             "availability": list(warnings),
             "differences": [each.describe() for each in differences],
             **describe_health(health),
-            "nodes": describe(view),
+            "nodes": describe_nodes(view),
         }
     )
     fails_strict = strict and (absences or reasons or differences)
@@ -103,7 +103,7 @@ async def run_check(
 
 
 async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
-    states = await wait_for_service(cluster, GRACE_SECONDS if check(cluster.view).sound else 0)
+    states = await wait_for_service(cluster, GRACE_SECONDS if check_slots(cluster.view).sound else 0)
     links = {node.id: cluster.connection(node.id) for node in cluster.view.nodes}
     return _Facts(
         states=states,
@@ -114,7 +114,7 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
     )
 
 
-def _check_durability(view: Topology, states: States, printer: Printer) -> list[DurableProblem]:
+def _check_durability(view: Topology, states: InfoByNode, printer: Printer) -> list[DurableProblem]:
     problems = list(find_durable_problems(view, states))
     for each in problems:
         show = printer.error if each.fails_check else printer.warning
@@ -123,7 +123,7 @@ def _check_durability(view: Topology, states: States, printer: Printer) -> list[
 
 
 def _check_conditions(
-    view: Topology, states: States, outages: Sequence[Outage], printer: Printer, *, strict: bool
+    view: Topology, states: InfoByNode, outages: Sequence[Outage], printer: Printer, *, strict: bool
 ) -> list[Json]:
     """Print each node's outage, or else its first condition that limits its service or its readiness.
 
@@ -133,7 +133,7 @@ def _check_conditions(
     stopped = {outage.primary.id: outage.condition for outage in outages}
     found: list[Json] = []
     for node in view.nodes:
-        conditions = conditions_in(states.get(node.id, {})).values()
+        conditions = reported_conditions(states.get(node.id, {})).values()
         limiting = (each for each in conditions if not each.is_background_only and each.code != "not-in-sync")
         if condition := stopped.get(node.id) or next(limiting, None):
             summary = condition.summary(node.address)
@@ -143,12 +143,12 @@ def _check_conditions(
     return found
 
 
-def _absences(view: Topology, states: States) -> Iterator[str]:
+def _absences(view: Topology, states: InfoByNode) -> Iterator[str]:
     """The nodes that are down, and the replicas that are not known to be connected."""
     for lost in view.unreachable:
         yield f"Node {lost} does not answer."
-    for line in view.displaced:
-        yield f"Node {line.id} has no address."
+    for entry in view.displaced:
+        yield f"Node {entry.id} has no address."
     for node in view.replicas:
         if node.id not in states:
             yield f"Replica {node.address} refuses INFO, so it may not be connected."

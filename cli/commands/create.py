@@ -16,7 +16,7 @@ from shoal.cli.network.client import Credentials, Links, open_links
 from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
-from shoal.cli.topology.health import check
+from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.progress import Progress
 from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
@@ -27,7 +27,7 @@ from shoal.cli.topology.rejoin import (
     reconnect,
     wait_for_newcomers,
 )
-from shoal.cli.topology.reports import describe, describe_health, report
+from shoal.cli.topology.reports import describe_health, describe_nodes, print_check
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
 from shoal.cli.topology.zones import read_zones
@@ -79,8 +79,8 @@ async def run_create(
             )
         seconds = time.monotonic() - started
     async with open_cluster(addresses[0], credentials) as cluster:
-        health = check(cluster.view)
-        report(cluster.view, health, printer)
+        health = check_slots(cluster.view)
+        print_check(cluster.view, health, printer)
         if primary := cluster.view.single_shard:
             printer.line(f"Every node answers as a Sentinel for the name {primary.sentinel_name}:")
             secured = credentials.password is not None
@@ -89,7 +89,7 @@ async def run_create(
                 printer,
             )
         printer.document(
-            {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe(cluster.view)}
+            {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe_nodes(cluster.view)}
         )
         return 0 if health.sound and not waiting.cancelled_caught else 1
 

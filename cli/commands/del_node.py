@@ -16,7 +16,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
-from shoal.cli.topology.liveness import refuse_if_running, running_unread
+from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_drain
@@ -45,7 +45,7 @@ async def run_del_node(
                 return report_dry_run([], printer)
             await _forget_unreachable(cluster, node, printer)
             return 0
-        moves = await _plan_drain(cluster, node, printer) if node.line.ranges else []
+        moves = await _plan_drain(cluster, node, printer) if node.entry.ranges else []
         if moves:
             check_may_split(view, printer)
         await warn_if_too_large(cluster, moves, printer)
@@ -61,9 +61,9 @@ async def run_del_node(
                 f"Node {node.address} takes part in a slot migration. Try again when it has ended."
             )
         node = (await cluster.load()).find(node.id)
-        if node.line.ranges:
+        if node.entry.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
-        if node.line.is_primary and node.keys:
+        if node.entry.is_primary and node.keys:
             # Its peers would drop their marks of open slots, and clients could not reach these keys.
             raise CliError(
                 f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
@@ -84,7 +84,7 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
         raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
     view = cluster.view
     others = [other for other in view.primaries if other.id != node.id]
-    targets = [other for other in others if other.line.ranges] or others
+    targets = [other for other in others if other.entry.ranges] or others
     moves = plan_drain(node.id, view.find(node.id).slots, [other.id for other in targets]) if targets else []
     for move in moves:
         target = view.find(move.target).address
@@ -97,8 +97,8 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
     """Raise CliError if an unreachable node still has slots or replicas."""
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
-    if lost.line.id in owners or cluster.view.replicas_of(lost.line.id):
-        refuse_if_running(cluster.view, [lost.line.id])
+    if lost.entry.id in owners or cluster.view.replicas_of(lost.entry.id):
+        refuse_if_running(cluster.view, [lost.entry.id])
         raise CliError(
             f"Node {lost} does not answer but still has slots or replicas; "
             "start it, or let a replica take over with CLUSTER FAILOVER FORCE"
@@ -106,13 +106,13 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
 
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
-    await _forget(cluster, lost.line.id, printer)
-    if lost.line.id in running_unread(cluster.view):
+    await _forget(cluster, lost.entry.id, printer)
+    if lost.entry.id in running_but_unreachable(cluster.view):
         printer.warning(f"Node {lost} is unreachable from here, but seems to run: stop or reset it.")
-    elif lost.line.is_addressable:
+    elif lost.entry.is_addressable:
         printer.warning(f"Node {lost} did not answer: reset it before it is used again.")
     printer.ok(f"Removed node {lost}.")
-    printer.document({"removed": lost.line.id})
+    printer.document({"removed": lost.entry.id})
 
 
 async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:
@@ -120,7 +120,7 @@ async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer)
 
     With a layout, a primary without slots is a spare, and no new shard that needs a replica.
     """
-    spares = {each.id for each in cluster.view.primaries if each.keeps_layout and not each.line.ranges}
+    spares = {each.id for each in cluster.view.primaries if each.is_self_managing and not each.entry.ranges}
     for replica in cluster.view.replicas_of(node.id):
         primary = cluster.view.least_replicated_primary(excluding={node.id, *spares})
         printer.step(f"{replica.address} as replica of {primary.address}")

@@ -28,7 +28,7 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         if not delete:
             require_aofs_in_use(directory, cluster, cluster.ports)
         alive = cluster.alive
-        outsiders = read_membership(directory, cluster).outsiders
+        unmanaged = read_membership(directory, cluster).unmanaged
         add_to_index(directory, cluster)  # the folder may have a new name, or come from an earlier release
         killed = await stop_processes(directory, alive, needs_data=not delete)
         kept = delete_cluster(directory, cluster) if delete else []
@@ -39,7 +39,7 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         )
     stopped = f"the server on port {cluster.ports[0]}" if cluster.standalone else count(len(alive), "node")
     printer.ok(f"Stopped {stopped}." if alive else "No node was running.")
-    for address in outsiders:
+    for address in unmanaged:
         printer.warning(f"Node {address} was left as it is, because shoal up did not start it.")
     if delete:
         printer.ok(f"Deleted the {cluster.kind} in {directory}.")

@@ -10,8 +10,8 @@ from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.observer import Observer
-from shoal.cli.observe.survey import ClusterPoll
 from shoal.cli.observe.timeline import Event
 from shoal.cli.observe.wording import describe_event, listing
 
@@ -24,9 +24,9 @@ async def run_events(
         first = max(len(events) - last, 0)
         if follow:
             await _follow(observer, printer, skipped=events[:first])
-    for gap in _gaps(observer.survey):
+    for gap in _gaps(observer.poll):
         printer.warning(gap)
-    rows = [describe_event(event, observer.survey) for event in events[first:]]
+    rows = [describe_event(event, observer.poll) for event in events[first:]]
     for row in rows:
         printer.line(str(row))
     printer.document({"events": [asdict(row) for row in rows]})
@@ -40,7 +40,7 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
     gaps: list[str] = []
     while True:
         known = gaps
-        gaps = _gaps(observer.survey)
+        gaps = _gaps(observer.poll)
         for gap in gaps:
             if gap not in known:
                 print_stderr(escape(gap))
@@ -48,15 +48,15 @@ async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) ->
         for event in events:
             if printed.get(event) != event.note.slots:
                 news = event.note._replace(slots=event.note.slots & ~printed.get(event, 0))
-                row = describe_event(replace(event, note=news), observer.survey)
+                row = describe_event(replace(event, note=news), observer.poll)
                 lines.line(json.dumps(asdict(row)) if printer.as_json else str(row))
         printed = {event: event.note.slots for event in events}
         await observer.next_round()
 
 
-def _gaps(survey: ClusterPoll) -> list[str]:
+def _gaps(poll: ClusterPoll) -> list[str]:
     """Say whose events are missing from the list."""
-    gaps = [f"{member} does not answer." for member in survey.members.values() if member.reading is None]
-    if without := [member for member, reading in survey.live.items() if reading.events is None]:
+    gaps = [f"{member} does not answer." for member in poll.members.values() if member.report is None]
+    if without := [member for member, report in poll.live.items() if report.events is None]:
         gaps.append(f"No past events from {listing(without)}. --follow shows what changes.")
     return gaps

@@ -15,10 +15,10 @@ from shoal.cli.network.client import Client, Credentials
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.info import read_info
-from shoal.cli.topology.liveness import refuse_if_running, running_unread
+from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.progress import pause_between_polls
 from shoal.cli.topology.replicas import newest_first
-from shoal.cli.topology.reports import describe
+from shoal.cli.topology.reports import describe_nodes
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS
 
@@ -47,9 +47,9 @@ async def run_failover(
     """Promote `node`, or the best of its replicas. Returns 0 once that serves as the primary."""
     async with open_cluster(seed, credentials) as cluster:
         replica = await _choose_replica(cluster, cluster.view.find_member(node), mode)
-        if replica.line.primary_id is None:
+        if replica.entry.primary_id is None:
             raise CliError(f"{replica.address} does not know its primary; see shoal why {replica.address}")
-        primary = cluster.view.find_member(replica.line.primary_id)
+        primary = cluster.view.find_member(replica.entry.primary_id)
         await _require_possible(cluster, replica, primary, mode)
         printer.step(f"Promoting {replica.address} in place of {_name_of(primary)}")
         if mode is not Mode.NORMAL:
@@ -72,7 +72,7 @@ async def run_failover(
                 "primary": _describe(replica),
                 "former_primary": _describe(primary),
                 "seconds": round(trio.current_time() - started, 3),
-                "nodes": describe(cluster.view),
+                "nodes": describe_nodes(cluster.view),
             }
         )
     return 1 if printer.errors else 0
@@ -84,16 +84,16 @@ async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode:
     A replica that is configured never to take over must be named itself.
     """
     view = cluster.view
-    if not named.line.is_primary:
-        refuse_if_running(view, [named.line.id])
-        return view.find(named.line.id)
+    if not named.entry.is_primary:
+        refuse_if_running(view, [named.entry.id])
+        return view.find(named.entry.id)
     if isinstance(named, LiveNode) and named.is_witness:
         raise CliError(f"{named.address} is a witness, which holds no data; give a replica or its primary")
 
-    replicas = view.replicas_of(named.line.id)
+    replicas = view.replicas_of(named.entry.id)
     if not replicas or mode is not Mode.NORMAL:  # a replica that we cannot read may have newer data
         refuse_if_running(
-            view, (lost.line.id for lost in view.unreachable if lost.line.primary_id == named.line.id)
+            view, (lost.entry.id for lost in view.unreachable if lost.entry.primary_id == named.entry.id)
         )
     if not replicas:
         raise CliError(
@@ -103,7 +103,7 @@ async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode:
                 "Otherwise, start a replica, or add one with shoal add-node.",
             ],
         )
-    willing = [node for node in replicas if "nofailover" not in node.line.flags]
+    willing = [node for node in replicas if "nofailover" not in node.entry.flags]
     if not willing:
         raise CliError(
             f"the replicas of {_name_of(named)} are configured not to take over; "
@@ -120,11 +120,11 @@ async def _require_possible(
     cluster: Cluster, replica: LiveNode, primary: LiveNode | Unreachable, mode: Mode
 ) -> None:
     """Refuse a failover that Redis would accept, and then let time out."""
-    if mode is not Mode.TAKEOVER and not primary.line.ranges:
+    if mode is not Mode.TAKEOVER and not primary.entry.ranges:
         raise CliError(f"{_name_of(primary)} has no slots, so there can be no election; add --takeover")
     if mode is not Mode.NORMAL:
         return
-    if isinstance(primary, Unreachable) and primary.line.id not in running_unread(cluster.view):
+    if isinstance(primary, Unreachable) and primary.entry.id not in running_but_unreachable(cluster.view):
         raise CliError(f"{primary} is down, so it cannot hand over to {replica.address}", [_FORCE_ADVICE])
     if _is_link_down(await read_info(cluster.connection(replica.id), "replication")):
         raise CliError(
@@ -146,9 +146,9 @@ async def _wait_for_bus_links(cluster: Cluster, replica_id: str, deadline: float
 
 def _are_links_ready(view: Topology, replica_id: str) -> bool:
     """Whether the replica and all primaries are connected both ways, with no handshake pending."""
-    if any("handshake" in line.flags for node in view.nodes for line in node.view):
+    if any("handshake" in entry.flags for node in view.nodes for entry in node.view):
         return False
-    links = {(node.id, line.id) for node in view.nodes for line in node.view if line.connected}
+    links = {(node.id, entry.id) for node in view.nodes for entry in node.view if entry.connected}
     return all({(replica_id, node.id), (node.id, replica_id)} <= links for node in view.primaries)
 
 
@@ -189,7 +189,7 @@ async def _wait_until_settled(
     cluster: Cluster, promoted: LiveNode, former: LiveNode | Unreachable, deadline: float, printer: Printer
 ) -> None:
     """Wait until the new primary serves and the other nodes follow it, and report the outcome."""
-    followers = [node for node in cluster.view.replicas_of(former.line.id) if node.id != promoted.id]
+    followers = [node for node in cluster.view.replicas_of(former.entry.id) if node.id != promoted.id]
     if isinstance(former, LiveNode):
         followers.append(former)
     shard = {node.id for node in (promoted, *followers)}
@@ -197,7 +197,7 @@ async def _wait_until_settled(
     while True:
         view = await cluster.load()
         is_serving = await _is_serving(cluster, promoted.id)
-        has_other_outage = view.claimed_bits != ALL_SLOTS and not running_unread(view)
+        has_other_outage = view.claimed_bits != ALL_SLOTS and not running_but_unreachable(view)
         lagging = _uninformed(view, shard)
         lagging += [node.address for node in followers if not await _follows(cluster, node.id, promoted.id)]
         is_settled = (is_serving or has_other_outage) and not lagging
@@ -223,13 +223,13 @@ def _uninformed(view: Topology, shard: set[str]) -> list[Address]:
 
     They would ignore the next failover. Redis also reconnects a link after each MEET of the nudger.
     """
-    roles = {node.id: node.line.primary_id for node in view.nodes if node.id in shard}
+    roles = {node.id: node.entry.primary_id for node in view.nodes if node.id in shard}
 
     def is_informed(node: LiveNode) -> bool:
-        if node.id in shard and any("handshake" in line.flags for line in node.view):
+        if node.id in shard and any("handshake" in entry.flags for entry in node.view):
             return False
-        members = (line for line in node.view if line.id in roles)
-        return all(line.connected and line.primary_id == roles[line.id] for line in members)
+        members = (entry for entry in node.view if entry.id in roles)
+        return all(entry.connected and entry.primary_id == roles[entry.id] for entry in members)
 
     return [node.address for node in view.nodes if not is_informed(node)]
 
@@ -238,7 +238,7 @@ async def _is_serving(cluster: Cluster, primary_id: str) -> bool:
     node = next((each for each in cluster.view.primaries if each.id == primary_id), None)
     if node is None:
         return False
-    state = {**node.state, **await read_info(cluster.connection(primary_id), "replication")}
+    state = {**node.cluster_info, **await read_info(cluster.connection(primary_id), "replication")}
     return state.get("cluster_state") != "fail" and state.get("durable_status", "ok") == "ok"
 
 
@@ -265,4 +265,4 @@ def _name_of(node: LiveNode | Unreachable) -> str:
 
 
 def _describe(node: LiveNode | Unreachable) -> Json:
-    return {"id": node.line.id, "address": str(node.address)}
+    return {"id": node.entry.id, "address": str(node.address)}

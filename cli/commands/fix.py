@@ -21,7 +21,7 @@ from shoal.cli.repair.plan import (
     collect_facts,
     mistaken_views,
     plan_repairs,
-    slots_in_question,
+    suspect_slots,
 )
 from shoal.cli.repair.slot_repair import Repairer
 from shoal.cli.repair.stray_keys import name_strays
@@ -29,11 +29,17 @@ from shoal.cli.repair.successors import find_successors, missing_targets, parse_
 from shoal.cli.topology.advice import advise_on_migration
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.health import Health, check
+from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
-from shoal.cli.topology.reports import describe, describe_health, format_ranges, print_summary, report
+from shoal.cli.topology.reports import (
+    describe_health,
+    describe_nodes,
+    format_ranges,
+    print_check,
+    print_summary,
+)
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
@@ -69,7 +75,7 @@ async def run_fix(
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         if recovery.sentences and not dry_run:
             if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
-                printer.document(_document(cluster.view, check(cluster.view), [], 0))
+                printer.document(_document(cluster.view, check_slots(cluster.view), [], 0))
                 return 1
             await lost_nodes.apply_recovery(cluster, recovery)
         await _wait_until_stable(cluster, printer, options)
@@ -88,11 +94,11 @@ async def run_fix(
             outages = await _check_service(
                 cluster, printer, has_acted=bool(recovery.sentences) and not dry_run
             )
-            health = check(cluster.view)
+            health = check_slots(cluster.view)
             printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
             return 0 if health.sound and not (repairs or outages) else 1
         if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
-            printer.document(_document(cluster.view, check(cluster.view), repairs, 0))
+            printer.document(_document(cluster.view, check_slots(cluster.view), repairs, 0))
             return 1
         left = repairs
         keys_moved = 0
@@ -115,7 +121,7 @@ async def run_fix(
         await _report_kept_strays(cluster, left, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
-        health = check(cluster.view)
+        health = check_slots(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts, outages))
     return 0 if health.sound and agreed and not (left or failures or outages) else 1
 
@@ -136,10 +142,10 @@ async def _open_for_repair(seed: Address, credentials: Credentials) -> AsyncIter
 
 async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Outage]:
     """Report the shards that do not serve despite a sound slot map. A repair gets time to take effect."""
-    if not check(cluster.view).sound:
+    if not check_slots(cluster.view).sound:
         return []
     states = await wait_for_service(cluster, _RECOVERY_TIMEOUT if has_acted else GRACE_SECONDS)
-    if not check(cluster.view).sound:
+    if not check_slots(cluster.view).sound:
         printer.error(f"A node has failed, or slots have moved meanwhile. See shoal check {cluster.seed}")
     outages = find_outages(cluster.view, states)
     for outage in outages:
@@ -219,11 +225,11 @@ async def _diagnose(
 ) -> list[Repair]:
     """Report the problems and plan the repairs."""
     view = cluster.view
-    suspects = slots_in_question(view)
+    suspects = suspect_slots(view)
     held = await count_everywhere(cluster, range(SLOT_COUNT) if search_multiple_owners else suspects)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
     print_summary(view, printer)
-    report(view, check(view, counts), printer, owners=search_multiple_owners)
+    print_check(view, check_slots(view, counts), printer, owners=search_multiple_owners)
     successors: dict[str, str] = {}
     if missing_targets(view):
         (shards,) = await cluster.connection(view.nodes[0].id).call_many([("CLUSTER", "SHARDS")])
@@ -240,7 +246,7 @@ def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence
         "Start them, or wait for their replicas to take over. If they are gone for good, use "
         "--fix-with-unreachable-masters."
     )
-    printer.document(_document(view, check(view), repairs, 0))
+    printer.document(_document(view, check_slots(view), repairs, 0))
 
 
 def _report_conflicts(conflicts: Sequence[Conflict], printer: Printer) -> None:
@@ -263,7 +269,7 @@ def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printe
     returns.
     """
     for lost in view.unreachable:
-        slots = [repair.slot for repair in repairs if repair.lost == lost.line.id]
+        slots = [repair.slot for repair in repairs if repair.lost == lost.entry.id]
         if slots:
             printer.error(
                 f"Slots {format_ranges(tuple(slot_ranges(slots)))} stay open: they were on their way to "
@@ -402,5 +408,5 @@ def _document(
             }
             for repair in repairs
         ],
-        "nodes": describe(view),
+        "nodes": describe_nodes(view),
     }

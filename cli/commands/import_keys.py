@@ -37,11 +37,11 @@ from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.client_ports import has_process
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
-from shoal.cli.topology.health import check
+from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.plain_ports import has_cluster_directive
-from shoal.cli.topology.reports import report
+from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 
 _KEYS_NAMED = 10
@@ -53,7 +53,7 @@ _RESUME = "The keys that have not arrived are still on the source. Run this agai
 class Outcome:
     """What became of the keys."""
 
-    tally: ArrivalCounts
+    counts: ArrivalCounts
     conflicts: list[bytes]
     why_kept: str
     """Why the source keeps keys that were to be moved, and have not changed."""
@@ -100,10 +100,10 @@ async def run_import(
         outcome = await send(cluster, link, transfers, rules, printer, options, copy=copy)
         sizes = keys_by_database(await _read_info(link))
     left = sum(sizes.pop(each.source, 0) for each in transfers)
-    tally = outcome.tally
+    counts = outcome.counts
     _report_conflicts(outcome.conflicts, kind, printer)
     rules.report(printer)
-    tally.report(printer)
+    counts.report(printer)
     written = 0 if copy or outcome.why_kept else max(left - len(outcome.conflicts), 0)
     if outcome.why_kept:
         printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
@@ -113,7 +113,7 @@ async def run_import(
             "value or none. Run this again to import the rest."
         )
     skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
-    result = f"Imported {count(tally.held, 'key')}{indexes.report()}."
+    result = f"Imported {count(counts.held, 'key')}{indexes.report()}."
     if skipped:
         limit = _database_limit(cluster) if target_database is None else "the target's URL names one database"
         printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
@@ -123,9 +123,10 @@ async def run_import(
             printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
         print_result(printer, result)
     conflicts = [text_of(key) for key in outcome.conflicts]
-    fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **tally.fields()}
-    printer.document({"imported_keys": tally.held, "conflicts": conflicts, **fields})
-    return 1 if conflicts or rules.failures or indexes.has_failed or tally.missing or not has_functions else 0
+    fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **counts.fields()}
+    printer.document({"imported_keys": counts.held, "conflicts": conflicts, **fields})
+    lacks_definitions = rules.failures or indexes.has_failed or not has_functions
+    return 1 if conflicts or counts.missing or lacks_definitions else 0
 
 
 def _choose_databases(
@@ -156,8 +157,8 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
         if primary := cluster.node.primary:
             raise CliError(f"{cluster.seed} is a replica; import into its primary, {primary}")
     else:
-        health = check(cluster.view)
-        report(cluster.view, health, printer)
+        health = check_slots(cluster.view)
+        print_check(cluster.view, health, printer)
         require_readable_owners(cluster.view)
         if not health.sound:
             raise CliError(
@@ -319,7 +320,7 @@ def _journal_path(folder: Path, import_id: str, cluster: Cluster) -> Path:
     if isinstance(cluster, StandaloneGroup):
         node_ids = [cluster.node.info.get("run_id", str(cluster.seed))]
     else:
-        node_ids = sorted(line.id for line in cluster.view.nodes[0].view)
+        node_ids = sorted(entry.id for entry in cluster.view.nodes[0].view)
     names = [sha256(f"{import_id}/{node_id}".encode()).hexdigest()[:16] for node_id in node_ids]
     paths = [folder / f"{name}.sqlite" for name in names]
     return next(filter(Path.exists, paths), paths[0])
@@ -345,26 +346,26 @@ async def _finish(
     importers: Sequence[Importer], arrivals: Arrivals, printer: Printer, *, copy: bool
 ) -> Outcome:
     """Count what has arrived, and delete it from the source unless `copy` is set."""
-    tally = await arrivals.count()
+    counts = await arrivals.count()
     why_kept = ""
     if copy:
         for importer in importers:
             importer.journal.clear()
-    elif tally.missing or tally.evicted:
+    elif counts.missing or counts.evicted:
         why_kept = TARGET_IS_FULL
     else:
         printer.line("*** Deleting the copied keys from the source")
         with progress_for(printer, "Deleting") as progress:
-            progress.begin(0, tally.held)
+            progress.begin(0, counts.held)
             for importer in importers:
                 await importer.delete_copied(progress)
                 why_kept = why_kept or importer.why_kept
         if await arrivals.is_evicting():
-            tally = await arrivals.count()
+            counts = await arrivals.count()
     for importer in importers:
         _report_orphans(importer.orphans, printer)
     conflicts = [key for importer in importers for key in sorted(importer.conflicts)]
-    return Outcome(tally, conflicts, why_kept)
+    return Outcome(counts, conflicts, why_kept)
 
 
 def _report_orphans(orphans: Orphans, printer: Printer) -> None:

@@ -7,8 +7,8 @@ from shoal.cli.console.wording import count
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.discovery import open_cluster
-from shoal.cli.topology.health import check
-from shoal.cli.topology.reports import describe, format_ranges, print_summary
+from shoal.cli.topology.health import check_slots
+from shoal.cli.topology.reports import describe_nodes, format_ranges, print_summary
 from shoal.cli.topology.standalone import StandaloneNode, find_standalone
 from shoal.cli.topology.views import Topology
 
@@ -24,7 +24,7 @@ async def run_info(seed: Address, credentials: Credentials, printer: Printer) ->
 
 
 def _report_cluster(view: Topology, printer: Printer) -> None:
-    health = check(view)
+    health = check_slots(view)
     for lost in health.unreachable:
         printer.error(f"Node did not answer: {lost}")
     if health.uncovered:
@@ -36,8 +36,8 @@ def _report_cluster(view: Topology, printer: Printer) -> None:
             "keys": sum(node.keys for node in view.primaries),
             "uncovered": [list(pair) for pair in health.uncovered],
             "unreachable": list(health.unreachable),
-            "unreachable_from_here": list(health.running_unread),
-            "nodes": describe(view),
+            "unreachable_from_here": list(health.running_but_unreachable),
+            "nodes": describe_nodes(view),
         }
     )
 

@@ -31,9 +31,9 @@ async def run_logs(directory: Path, printer: Printer, *, port: int | None, count
     def read(last: int | None) -> list[LogLine]:
         return merged((file for own in files.values() for file in own), last)
 
-    lines = read(count)
-    _print(lines, printer, with_ports=with_ports)
-    printer.document({"lines": [{"port": line.port, "text": line.text} for line in lines]})
+    entries = read(count)
+    _print(entries, printer, with_ports=with_ports)
+    printer.document({"lines": [{"port": entry.port, "text": entry.text} for entry in entries]})
     while follow and (current := load_state(directory)):
         if with_ports:
             files |= {new: files_of(directory, current, new) for new in current.ports if new not in files}
@@ -42,6 +42,6 @@ async def run_logs(directory: Path, printer: Printer, *, port: int | None, count
     return 0
 
 
-def _print(lines: Iterable[LogLine], printer: Printer, *, with_ports: bool) -> None:
-    for line in lines:
-        printer.line(f"{line.port}  {line.text}" if with_ports else line.text)
+def _print(entries: Iterable[LogLine], printer: Printer, *, with_ports: bool) -> None:
+    for entry in entries:
+        printer.line(f"{entry.port}  {entry.text}" if with_ports else entry.text)

@@ -104,7 +104,7 @@ def _weights(
     """Return each participating primary's weight, 1 by default. Empty primaries need `use_empty`."""
     named = {view.find_primary(text).id: weight for text, weight in given}
     shares = {
-        node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.line.ranges or use_empty
+        node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.entry.ranges or use_empty
     }
     for node in view.primaries:
         if node.id not in shares:

@@ -75,7 +75,7 @@ async def run_reshard(
 def _find_sources(view: Topology, text: str, destination: LiveNode) -> list[LiveNode]:
     """The nodes named by `--from`, or all other primaries that have slots."""
     if text.strip() == "all":
-        return [node for node in view.primaries if node.id != destination.id and node.line.ranges]
+        return [node for node in view.primaries if node.id != destination.id and node.entry.ranges]
     donors = [view.find_primary(part.strip()) for part in text.split(",") if part.strip()]
     if destination.id in {node.id for node in donors}:
         raise CliError(f"{destination.address} is both source and target; name another one in --from or --to")

@@ -21,7 +21,7 @@ from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import read_header
 from shoal.cli.function_libraries import load_library
-from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, Sent, open_arrivals, print_result
+from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, SentKey, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.memory_check import MemoryCheck
 from shoal.cli.migration.source_keys import by_owner
@@ -35,10 +35,10 @@ from shoal.cli.settings.reading import read_libraries
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server, read_formats
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
-from shoal.cli.topology.health import check
+from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
-from shoal.cli.topology.reports import report
+from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
@@ -97,25 +97,25 @@ async def run_restore(
                 for part in parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
                     await restorer.restore(server, part, used[part.snapshot.path], choice)
-                tally = ArrivalCounts(held=restorer.restored) if dry_run else await arrivals.count()
+                counts = ArrivalCounts(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
-    _summarize(restorer, tally, printer, dry_run=dry_run, replace=options.replace)
+    _summarize(restorer, counts, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
 
 
-class Choice(NamedTuple):
+class DatabasePair(NamedTuple):
     """The one database to restore, with its number on each side."""
 
     source: int
     target: int
 
 
-def _choose(source: int | None, target: int | None) -> Choice | None:
+def _choose(source: int | None, target: int | None) -> DatabasePair | None:
     """Pair the two database numbers. One alone counts for both sides, and none means all databases."""
     numbers = [each for each in (source, target) if each is not None]
-    return Choice(numbers[0], numbers[-1]) if numbers else None
+    return DatabasePair(numbers[0], numbers[-1]) if numbers else None
 
 
 def _only_database(
@@ -147,15 +147,15 @@ def _require_writable(cluster: Cluster, printer: Printer) -> None:
         if primary := cluster.node.primary:
             raise CliError(f"{cluster.seed} is a replica; restore into its primary, {primary}")
         return
-    health = check(cluster.view)
-    report(cluster.view, health, printer, show_nodes=False)
+    health = check_slots(cluster.view)
+    print_check(cluster.view, health, printer, show_nodes=False)
     require_readable_owners(cluster.view)
     if not health.sound:
         raise CliError("Please fix your cluster problems first: see the report above, and shoal fix")
 
 
 async def _map_databases(
-    path: Path, keys: Mapping[int, int], choice: Choice | None, cluster: Cluster, printer: Printer
+    path: Path, keys: Mapping[int, int], choice: DatabasePair | None, cluster: Cluster, printer: Printer
 ) -> dict[int, int]:
     """Map the snapshot's databases to those of the target, and report the keys that have no place there."""
     if choice is not None:
@@ -172,7 +172,7 @@ async def _map_databases(
 
 
 def _summarize(
-    restorer: Restorer, tally: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
+    restorer: Restorer, counts: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
 ) -> None:
     keys = list(map(text_of, restorer.conflicts))
     libraries = sorted(restorer.conflicting_libraries)
@@ -187,11 +187,11 @@ def _summarize(
                 "run again with --replace to overwrite them"
             )
     restorer.rules.report(printer)
-    tally.report(printer)
-    total = tally.held + (len(keys) if replace else 0)
+    counts.report(printer)
+    total = counts.held + (len(keys) if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"
     print_result(printer, f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
-    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **tally.fields()})
+    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **counts.fields()})
 
 
 async def _check_file(server: SnapshotServer, snapshot: Path, printer: Printer) -> dict[int, int]:
@@ -253,15 +253,15 @@ def _owned_by(snapshots: Iterable[Snapshot]) -> int:
 def _copied_slots(snapshot: Path, foreign: int) -> int:
     """The slots of which a migration left a partial or outdated copy. Their owner's snapshot has the keys."""
     try:
-        records = parse_handoffs(read_header(snapshot).get(HANDOFFS_FIELD, b"").decode())
+        handoffs = parse_handoffs(read_header(snapshot).get(HANDOFFS_FIELD, b"").decode())
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}") from problem
     slots = 0
-    for record in records:
-        if record.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
-            slots |= record.slots
-        elif record.stage in PAUSED_ON_SOURCE:
-            slots |= record.slots & foreign
+    for handoff in handoffs:
+        if handoff.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
+            slots |= handoff.slots
+        elif handoff.stage in PAUSED_ON_SOURCE:
+            slots |= handoff.slots & foreign
     return slots
 
 
@@ -291,7 +291,7 @@ class Restorer:
         self.indexes = IndexCopier(target.cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(
-        self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: Choice | None
+        self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: DatabasePair | None
     ) -> None:
         """Load one snapshot into the temporary server, and copy its libraries, indexes and keys."""
         slots = part.wanted_slots()
@@ -314,7 +314,7 @@ class Restorer:
             if not self._dry_run:
                 await self._copy_split_rules(link)
 
-    async def _copy_indexes(self, source: Client, slots: int, choice: Choice | None) -> None:
+    async def _copy_indexes(self, source: Client, slots: int, choice: DatabasePair | None) -> None:
         whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]
         for database in (0, *whole):
             if choice and choice.source != database:
@@ -343,18 +343,18 @@ class Restorer:
                 self.restored += len(sent)
                 self._arrivals.add(database, sent)
 
-    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[Sent, bytes]:
+    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[SentKey, bytes]:
         """Return the payload of each key."""
-        payloads: dict[Sent, bytes] = {}
+        payloads: dict[SentKey, bytes] = {}
         source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
         for key in keys:
             expiry_ms = int(source.receive().checked().data)
             payload = source.receive().checked().data
             if payload:  # otherwise it has just expired
-                payloads[Sent(key, max(expiry_ms, 0))] = payload
+                payloads[SentKey(key, max(expiry_ms, 0))] = payload
         return payloads
 
-    async def _send(self, source: Client, target: Client, payloads: dict[Sent, bytes]) -> list[Sent]:
+    async def _send(self, source: Client, target: Client, payloads: dict[SentKey, bytes]) -> list[SentKey]:
         """RESTORE the keys, record conflicts, and return the keys that now have the backup's value."""
         commands: dict[bytes, Command] = {
             sent.key: ("RESTORE", sent.key, sent.expiry_ms, payload, "ABSTTL", *self._replace)

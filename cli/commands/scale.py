@@ -64,7 +64,7 @@ def shards_by_age(view: Topology, ports: Sequence[int]) -> list[Shard]:
     shards = [Shard(node, sorted(view.replicas_of(node.id), key=age)) for node in view.primaries]
     return sorted(
         shards,
-        key=lambda shard: (not shard.primary.line.ranges, min(map(age, (shard.primary, *shard.replicas)))),
+        key=lambda shard: (not shard.primary.entry.ranges, min(map(age, (shard.primary, *shard.replicas)))),
     )
 
 
@@ -86,7 +86,7 @@ async def run_scale(
         replicas = local.replicas if replicas is None else replicas
         async with scaler.open() as cluster:
             view = cluster.view
-            wanted = primaries or sum(bool(node.line.ranges) for node in view.primaries)
+            wanted = primaries or sum(bool(node.entry.ranges) for node in view.primaries)
             needed = needed_replicas(await read_state(cluster.connection(view.nodes[0].id)))
         if replicas < needed:
             raise CliError(
@@ -116,9 +116,9 @@ async def run_scale(
 def _require_scalable(directory: Path, local: LocalCluster) -> None:
     require_growable(local)
     members = read_membership(directory, local)
-    if members.outsiders:
+    if members.unmanaged:
         raise CliError(
-            f"shoal up did not start node {next(iter(members.outsiders))}; "
+            f"shoal up did not start node {next(iter(members.unmanaged))}; "
             "change this cluster with shoal add-node and shoal del-node"
         )
     for port in members.ports:
@@ -181,7 +181,7 @@ class Scaler:
             shards = shards_by_age(cluster.view, require_state(self.directory).ports)
             if len(shards) < primaries:
                 raise CliError("a new primary has become a replica, because cluster-layout needs one")
-            leaving = [shard for shard in shards[primaries:] if shard.primary.line.ranges]
+            leaving = [shard for shard in shards[primaries:] if shard.primary.entry.ranges]
             weights = {shard.primary.id: Fraction(1) for shard in shards[:primaries]}
             weights |= {shard.primary.id: Fraction(0) for shard in leaving}
             moves = plan_rebalance({each: cluster.view.find(each).slots for each in weights}, weights, 1)
@@ -200,7 +200,7 @@ class Scaler:
     async def shrink(self, primaries: int, replicas: int) -> None:
         """Remove the surplus shards, which must have no slots, and then the surplus replicas."""
         for shard in (await self._shards())[primaries:]:
-            if shard.primary.line.ranges:
+            if shard.primary.entry.ranges:
                 raise CliError(f"{shard.primary.address} still has slots; is another tool moving some?")
             for node in (*shard.replicas, shard.primary):
                 await self._remove(node)
@@ -213,7 +213,7 @@ class Scaler:
     async def set_layout(self, primaries: int, replicas: int) -> None:
         """Update `cluster-layout`, if it is set. The cluster would otherwise wait for the removed nodes."""
         async with self.open() as cluster:
-            if (node := cluster.view.nodes[0]).keeps_layout:
+            if (node := cluster.view.nodes[0]).is_self_managing:
                 command = "CONFIG", "SET", "cluster-layout", f"{primaries} {replicas}"
                 expect_ok(await cluster.connection(node.id).call(*command), "changing the layout")
 
@@ -276,7 +276,7 @@ class Scaler:
             async with self.open() as cluster:
                 await cluster.connection(node.id).call("CLUSTER", "FAILOVER")
                 deadline = trio.current_time() + SERVING_TIMEOUT
-                while (await cluster.load()).find(node.line.primary_id or "").is_primary:
+                while (await cluster.load()).find(node.entry.primary_id or "").is_primary:
                     if trio.current_time() > deadline:
                         raise CliError(f"{node.address} did not take over; see shoal why {first}")
                     await trio.sleep(POLL_SECONDS)

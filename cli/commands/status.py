@@ -48,7 +48,9 @@ class NodeStatus:
 
     @property
     def offset(self) -> str:
-        return self.state.get("master_repl_offset" if self.node.line.is_primary else "slave_repl_offset", "?")
+        return self.state.get(
+            "master_repl_offset" if self.node.entry.is_primary else "slave_repl_offset", "?"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +150,7 @@ async def _show_cluster(
     own_ids = members.ids if cluster.processes else {}  # a copy of a folder has the ids of the original
     processes = {Address(cluster.host, port): cluster.process_of(port) for port in members.ports}
     ids = {address: own_ids.get(address.port) for address in processes}
-    ids |= {address: line.id for address, line in members.outsiders.items()}
+    ids |= {address: entry.id for address, entry in members.unmanaged.items()}
     answers = await for_each(
         list(ids),
         lambda address: _query(address, ids[address], processes.get(address, NO_PROCESS), credentials),

@@ -24,7 +24,7 @@ from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_
 from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
 from shoal.cli.local.folders import require_unused
-from shoal.cli.local.hosts import Exposure, choose_host, explain_wildcard, move_nodes
+from shoal.cli.local.hosts import RemoteAccess, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
@@ -33,9 +33,9 @@ from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
-from shoal.cli.local.storage_switch import switch
+from shoal.cli.local.storage_switch import switch_aof
 from shoal.cli.local.voting import let_replicas_vote
-from shoal.cli.local.watchdog import watching
+from shoal.cli.local.watchdog import stop_nodes_if_killed
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.supervisor.signals import set_paused
@@ -58,17 +58,17 @@ async def run_up(
     with ExitStack() as starting:
         starting.enter_context(_reserved(directory))
         finish_port_change(directory)
-        recorded = load_state(directory)
-        if not ensure and recorded and recorded.alive:
+        saved = load_state(directory)
+        if not ensure and saved and saved.alive:
             raise CliError(
-                f"a {recorded.kind} is running from {directory}; stop it with shoal down --dir "
+                f"a {saved.kind} is running from {directory}; stop it with shoal down --dir "
                 f"{shlex.quote(str(directory))}, or add --ensure to start only the nodes that are down; "
                 "for a second one, choose another --port or --dir"
             )
         cluster = choose_cluster(request, directory, port)
         if ensure or not _is_interactive(printer):
             require_port_if_moved(request, cluster, directory)
-        elif recorded is None:
+        elif saved is None:
             cluster = avoid_taken_defaults(request, cluster, printer)
             require_unused(directory, cluster.ports)
         command = choose_command(request, cluster, directory, credentials)
@@ -88,25 +88,25 @@ def _is_interactive(printer: Printer) -> bool:
 
 def _assign_addresses(
     request: UpRequest,
-    recorded: LocalCluster,
+    saved: LocalCluster,
     directory: Path,
     command: ServerCommand,
     credentials: Credentials,
     printer: Printer,
 ) -> LocalCluster:
     """Move the stopped cluster to the requested host and port. Raises CliError if a port is taken."""
-    node_dir = node_directory(directory, recorded.ports[0])
-    exposure = Exposure.of(recorded, node_dir, command.directives, command.include_folder, credentials)
-    cluster = choose_host(recorded, request.host, exposure)
-    members = read_membership(directory, recorded)
+    node_dir = node_directory(directory, saved.ports[0])
+    access = RemoteAccess.of(saved, node_dir, command.directives, command.include_folder, credentials)
+    cluster = choose_host(saved, request.host, access)
+    members = read_membership(directory, saved)
     shift = request.port - cluster.ports[0] if request.port else 0
     shifted = shift_ports(cluster, shift)
     require_free_ports(shifted, [port + shift for port in members.ports], command.directives)
     require_free_socket(effective_values(node_dir, command.directives, command.include_folder))
-    if cluster.formed and cluster.host != recorded.host:
-        printer.step(f"Moving the {cluster.kind} from {recorded.host} to {cluster.host}")
+    if cluster.formed and cluster.host != saved.host:
+        printer.step(f"Moving the {cluster.kind} from {saved.host} to {cluster.host}")
         if not cluster.standalone:
-            move_nodes(directory, recorded, cluster.host, exposure.announced, members)
+            move_nodes(directory, saved, cluster.host, access.announced, members)
         save_state(directory, cluster)
         if cluster.tls and cluster.host not in LOCAL_NAMES:
             printer.warning(
@@ -116,7 +116,7 @@ def _assign_addresses(
     if shift:
         printer.step(f"Moving the {cluster.kind} from port {cluster.ports[0]} to port {shifted.ports[0]}")
         change_ports(directory, cluster, shifted)
-    explain_wildcard(shifted, exposure, printer)
+    explain_wildcard(shifted, access, printer)
     return shifted
 
 
@@ -199,7 +199,7 @@ async def _start(
     # Catch signals before the first node starts, so that no node is left running.
     with (
         trio.open_signal_receiver(*stop_signals()) as signals,
-        watching(directory, cluster.run_id),
+        stop_nodes_if_killed(directory, cluster.run_id),
     ):
         try:
             save_state(directory, cluster)
@@ -229,7 +229,7 @@ def _warn_of_shared_directives(command: ServerCommand, banner: Banner, printer: 
 
     A node shares a directive that has changed since its last start. An unchanged one undoes nothing.
     """
-    shared = ",".join(node.state.get("cluster_shared_overrides", "") for node in banner.view.nodes)
+    shared = ",".join(node.cluster_info.get("cluster_shared_overrides", "") for node in banner.view.nodes)
     if names := sorted({name for name, _ in groups_of(command.directives)} & set(shared.split(","))):
         printer.warning(
             f"These keep the value that was set while the cluster ran: {', '.join(names)}. "
@@ -266,10 +266,10 @@ async def _bring_up(
     """
     try:
         async with when_ready(cluster, members, credentials, printer) as links:
-            for port, wanted in nodes.switches.items():
+            for port, wanted in nodes.aof_switches.items():
                 state = "on" if wanted.uses_aof else "off"
                 printer.step(f"Turning the AOF of node {port} {state}, with its data")
-                await switch(links[Address(cluster.host, port)], wanted)
+                await switch_aof(links[Address(cluster.host, port)], wanted)
             if not cluster.formed:
                 await let_replicas_vote(directory, cluster, list(links.values()))
             return await read_banner(cluster, links, credentials)

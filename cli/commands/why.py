@@ -12,7 +12,7 @@ from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_ear
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import closed_plain_ports, restart_advice
 from shoal.cli.diagnosis.root_cause import next_action
-from shoal.cli.diagnosis.rules import Diagnosis, with_sentences
+from shoal.cli.diagnosis.rules import Diagnosis, with_formatted_evidence
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import find_subject, names_unlisted_node
 from shoal.cli.errors import CliError, ConnectionLostError
@@ -45,31 +45,31 @@ async def run_why(
     Without a `text`, the subject is the selected database, or else the cluster.
     """
     observer, findings = await _investigate(seed, credentials)
-    survey = observer.survey
+    poll = observer.poll
     if local := local_cluster(seed):
         findings += (
-            with_sentences(each, survey)
-            for each in closed_plain_ports(survey, closed_ports(local), plain_port)
+            with_formatted_evidence(each, poll)
+            for each in closed_plain_ports(poll, closed_ports(local), plain_port)
         )
     if text is None:
-        text = f"db{database}" if database and survey.topology.whole_databases else "cluster"
-    elif survey.is_cluster and names_unlisted_node(survey, text, kind):
+        text = f"db{database}" if database and poll.topology.whole_databases else "cluster"
+    elif poll.is_cluster and names_unlisted_node(poll, text, kind):
         text = await NodeNames(seed, credentials).translate(text)
-    subject = find_subject(survey, text, kind, database, observer.seed_node)
-    relevant = [finding for finding in findings if subject.is_affected(finding, survey)]
+    subject = find_subject(poll, text, kind, database, observer.seed_node)
+    relevant = [finding for finding in findings if subject.is_affected(finding, poll)]
     problems = [finding for finding in relevant if not finding.is_warning]
     cautions = [finding for finding in relevant if finding.is_warning]
     action = next_action(problems or cautions)
     events = [
         each for each in observer.timeline.events if subject.appears_in(each.note) and not is_detail(each)
     ]
-    rows = [describe_event(event, survey) for event in events[-_EVENTS_SHOWN:]]
+    rows = [describe_event(event, poll) for event in events[-_EVENTS_SHOWN:]]
     for fact in subject.facts:
         printer.line(fact)
     _print_findings([*problems, *cautions], action, printer)
     if action is not None and (credentials.password is not None or credentials.tls is not None):
         printer.line("The command needs the same login and TLS options as this one.")
-    whole = "cluster" if survey.is_cluster else "server"
+    whole = "cluster" if poll.is_cluster else "server"
     if not relevant:
         printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
     if len(problems) < sum(not finding.is_warning for finding in findings):
@@ -83,7 +83,7 @@ async def run_why(
         {
             "subject": subject.kind,
             "facts": subject.facts,
-            "databases": [asdict(row) for row in database_rows(survey) if subject.slots >> row.slot & 1],
+            "databases": [asdict(row) for row in database_rows(poll) if subject.slots >> row.slot & 1],
             "command": action.command if action else "",
             "loses_data": action is not None and action.loses_data,
             "findings": list(map(_as_json, problems)),
@@ -130,12 +130,12 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
     diagnosis = Diagnosis()
     try:
         async with watching(seed, credentials) as observer:
-            diagnosis.update(observer.survey)
+            diagnosis.update(observer.poll)
             for _ in range(_MAX_ROUNDS):
-                if diagnosis.is_certain and not may_be_refusing(observer.survey):
+                if diagnosis.is_certain and not may_be_refusing(observer.poll):
                     break
                 await observer.next_round(inf)
-                diagnosis.update(observer.survey)
+                diagnosis.update(observer.poll)
     except* CliError as lost:
         failure = lost.exceptions[0]
         if local_nodes(seed) and "Connection refused" in str(failure):
@@ -145,9 +145,9 @@ async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observe
         if remedy := remedy_for_refusal(str(failure)):
             raise CliError(f"{seed} does not serve: {failure}", [remedy]) from None
         raise
-    survey = observer.survey
-    others = [*refused_earlier(survey, diagnosis.lasting), *await examine_settings(survey, credentials)]
-    return observer, [*diagnosis.lasting, *(with_sentences(each, survey) for each in others)]
+    poll = observer.poll
+    others = [*refused_earlier(poll, diagnosis.lasting), *await examine_settings(poll, credentials)]
+    return observer, [*diagnosis.lasting, *(with_formatted_evidence(each, poll) for each in others)]
 
 
 def _as_json(finding: Finding) -> Json:

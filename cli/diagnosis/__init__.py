@@ -1,4 +1,4 @@
-"""Turns a survey, which is one reading of every node, into findings for `shoal why` and the dashboard.
+"""Turns a poll, which has one report from every node, into findings for `shoal why` and the dashboard.
 
 1. rules.py runs the rules. Each compares the nodes, and yields a `Finding` for each problem. Start here.
 2. node_conditions.py adds the conditions that the nodes report about themselves.

@@ -15,8 +15,8 @@ from math import inf
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.slots import open_routes
 from shoal.cli.observe.activity import Counts
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cluster.state.history import CAPACITY, Kind, Note, Tag
 
 SETTLED_SECONDS = 60
@@ -44,9 +44,9 @@ _EXPLANATIONS = {
 }
 
 
-def refused_now(survey: ClusterPoll) -> Iterator[Finding]:
+def refused_now(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn of a client that has got MOVED or CROSSSLOT in several of the last rounds."""
-    by_node = [[each.counts for each in reversed(reading.activities)] for reading in survey.live.values()]
+    by_node = [[each.counts for each in reversed(report.activities)] for report in poll.live.values()]
     rounds = list(zip_longest(*by_node, fillvalue=Counts()))
     for code in _EXPLANATIONS:
         errors = [sum(counts.errors[code] for counts in each) for each in rounds]
@@ -54,64 +54,64 @@ def refused_now(survey: ClusterPoll) -> Iterator[Finding]:
             continue
         if code == "MOVED":
             reloads = sum(counts.calls[name] for each in by_node for counts in each for name in _RELOADS)
-            if sum(errors) < _MOVED_PER_RELOAD * reloads or not _is_settled(survey, SETTLED_SECONDS):
+            if sum(errors) < _MOVED_PER_RELOAD * reloads or not _is_settled(poll, SETTLED_SECONDS):
                 continue
         evidence = f"The nodes sent it {sum(errors):,} times in the last {len(rounds)} seconds"
-        yield _finding(survey, code, f"A client keeps getting {code}.", evidence)
+        yield _finding(poll, code, f"A client keeps getting {code}.", evidence)
 
 
-def may_be_refusing(survey: ClusterPoll) -> bool:
+def may_be_refusing(poll: ClusterPoll) -> bool:
     """Whether it takes more rounds to tell if `refused_now` has a finding."""
-    for reading in survey.live.values():
-        counts = reading.activities[-1].counts if reading.activities else reading.counts
-        if counts.errors.keys() & _EXPLANATIONS.keys() and len(reading.activities) < MIN_ROUNDS:
+    for report in poll.live.values():
+        counts = report.activities[-1].counts if report.activities else report.counts
+        if counts.errors.keys() & _EXPLANATIONS.keys() and len(report.activities) < MIN_ROUNDS:
             return True
     return False
 
 
-def refused_earlier(survey: ClusterPoll, known: Sequence[Finding]) -> Iterator[Finding]:
+def refused_earlier(poll: ClusterPoll, known: Sequence[Finding]) -> Iterator[Finding]:
     """Warn of a client that has given up by now, from the nodes' total error counts.
 
     MOVED counts only if no slot has ever moved, which only Shoal's events can show.
     """
-    readings = survey.live.values()
-    errors = sum((reading.counts.errors for reading in readings), Counter[str]())
-    calls = sum((reading.counts.calls for reading in readings), Counter[str]())
+    reports = poll.live.values()
+    errors = sum((report.counts.errors for report in reports), Counter[str]())
+    calls = sum((report.counts.calls for report in reports), Counter[str]())
     commands = sum(count for name, count in calls.items() if not _HOUSEKEEPING.fullmatch(name))
-    has_all_events = all(each.events is not None and len(each.events) < CAPACITY for each in readings)
+    has_all_events = all(each.events is not None and len(each.events) < CAPACITY for each in reports)
     causes = {finding.cause for finding in known}
     for code, least in _MIN_IN_THE_PAST.items():
         if errors[code] < max(least, _MIN_SHARE * commands) or _cause(code) in causes:
             continue
         evidence = f"The nodes have sent it {errors[code]:,} times"
         if code == "MOVED":
-            if not (has_all_events and _is_settled(survey, inf)):
+            if not (has_all_events and _is_settled(poll, inf)):
                 continue
             evidence += ", although no slot has moved. Commands of shoal cli and redis-cli -c count too"
         evidence += ". CONFIG RESETSTAT clears the count"
-        yield _finding(survey, code, f"Clients have been getting {code}.", evidence)
+        yield _finding(poll, code, f"Clients have been getting {code}.", evidence)
 
 
-def _finding(survey: ClusterPoll, code: str, summary: str, evidence: str) -> Finding:
+def _finding(poll: ClusterPoll, code: str, summary: str, evidence: str) -> Finding:
     reason, advice = _EXPLANATIONS[code]
-    return Finding(_cause(code), summary, [evidence, reason], advice, list(survey.members), is_warning=True)
+    return Finding(_cause(code), summary, [evidence, reason], advice, list(poll.members), is_warning=True)
 
 
 def _cause(code: str) -> str:
     return f"client-{code.lower()}"
 
 
-def _is_settled(survey: ClusterPoll, seconds: float) -> bool:
+def _is_settled(poll: ClusterPoll, seconds: float) -> bool:
     """Whether every slot has been served by the same node for this long."""
-    if survey.migrations or open_routes(survey) or any(owner.reading is None for owner in survey.owners):
+    if poll.migrations or open_routes(poll) or any(owner.report is None for owner in poll.owners):
         return False
-    return all(each.is_ok and each.time - _last_change(each) >= seconds for each in survey.live.values())
+    return all(each.is_ok and each.time - _last_change(each) >= seconds for each in poll.live.values())
 
 
-def _last_change(reading: NodePoll) -> float:
+def _last_change(report: NodeReport) -> float:
     """Return when a node last saw slots or keys move."""
-    recorded = (event.last for event in reading.events or () if _is_change_of_owner(event.note))
-    return max(reading.owners_changed_at, reading.keys_moved_at, *recorded)
+    recorded = (event.last for event in report.events or () if _is_change_of_owner(event.note))
+    return max(report.owners_changed_at, report.keys_moved_at, *recorded)
 
 
 def _is_change_of_owner(note: Note) -> bool:

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, is_down
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
-from shoal.cli.topology.conditions import has_structured_conditions, subjects_of
+from shoal.cli.topology.conditions import has_structured_conditions, nodes_named_by
 from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.remedies import (
     LastResort,
@@ -25,15 +25,15 @@ _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
 
 
-def lost_majority(survey: ClusterPoll) -> Iterator[Finding]:
+def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that reach no quorum of the voters: a minority partition, or the whole cluster."""
-    voters = survey.voters
-    noun = "primaries" if voters == survey.owners else "voters"
+    voters = poll.voters
+    noun = "primaries" if voters == poll.owners else "voters"
     quorum = majority(len(voters))
-    down = [voter for voter in voters if is_down(survey, voter)]
+    down = [voter for voter in voters if is_down(poll, voter)]
     reached = {
-        member: sum(voter not in down and not reading.has_flagged(voter.id) for voter in voters)
-        for member, reading in survey.live.items()
+        member: sum(voter not in down and not report.has_flagged(voter.id) for voter in voters)
+        for member, report in poll.live.items()
     }
     minority = [member for member, count in reached.items() if count < quorum]
     if not voters or not minority:
@@ -46,7 +46,7 @@ def lost_majority(survey: ClusterPoll) -> Iterator[Finding]:
         return
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
     is_quorum_down = len(voters) - len(down) < quorum
-    last_resort = forced_repair(survey) if is_quorum_down else None
+    last_resort = forced_repair(poll) if is_quorum_down else None
     evidence = [
         rule,
         f"No node reaches more than {max(reached.values())}",
@@ -58,21 +58,21 @@ def lost_majority(survey: ClusterPoll) -> Iterator[Finding]:
     )
 
 
-def unreplicated_primaries(survey: ClusterPoll) -> Iterator[Finding]:
+def unreplicated_primaries(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn of the primaries that have no in-sync replica."""
-    if not _expects_replicas(survey):
+    if not _expects_replicas(poll):
         return
-    members = survey.members.values()
-    replicated = {each.shard for each in members if each.line.primary_id and _is_in_sync(survey, each)}
-    lone = [each for each in survey.primaries if each.reading is not None and each.id not in replicated]
+    members = poll.members.values()
+    replicated = {each.shard for each in members if each.entry.primary_id and _is_in_sync(poll, each)}
+    lone = [each for each in poll.primaries if each.report is not None and each.id not in replicated]
     if not lone:
         return
     slots = sum(each.slots for each in lone)
-    others = [replica for each in lone for replica in survey.replicas_of(each)]
-    if survey.keeps_layout:
-        advice, command = replica_remedy(survey.topology, survey.states, survey.live[lone[0]].node)
+    others = [replica for each in lone for replica in poll.replicas_of(each)]
+    if poll.is_self_managing:
+        advice, command = replica_remedy(poll.topology, poll.states, poll.live[lone[0]].node)
     else:
-        tool = "shoal add-node" if survey.is_cluster else "REPLICAOF"
+        tool = "shoal add-node" if poll.is_cluster else "REPLICAOF"
         advice = f"Bring the missing nodes back, or add a replica with {tool}."
         command = ""
     yield Finding(
@@ -89,73 +89,71 @@ def unreplicated_primaries(survey: ClusterPoll) -> Iterator[Finding]:
     )
 
 
-def _expects_replicas(survey: ClusterPoll) -> bool:
+def _expects_replicas(poll: ClusterPoll) -> bool:
     """Whether some node is a replica, or may have been one. Running without any is the operator's choice."""
-    if survey.root.fields.get("cluster_layout", "").endswith(" 0"):
+    if poll.reference.fields.get("cluster_layout", "").endswith(" 0"):
         return False
-    members = survey.members.values()
-    return any(each.line.primary_id or (each.reading is None and not each.slots) for each in members)
+    members = poll.members.values()
+    return any(each.entry.primary_id or (each.report is None and not each.slots) for each in members)
 
 
-def _is_in_sync(survey: ClusterPoll, replica: Member) -> bool:
+def _is_in_sync(poll: ClusterPoll, replica: Member) -> bool:
     """Whether a replica follows its primary. Its own link can look fine while its primary sees it stall."""
-    primary = survey.members.get(replica.shard)
-    if primary and primary.reading and replica.id in subjects_of(primary.reading.fields, "stalled-replica"):
+    primary = poll.members.get(replica.shard)
+    if primary and primary.report and replica.id in nodes_named_by(primary.report.fields, "stalled-replica"):
         return False
-    return not is_down(survey, replica) if replica.reading is None else not replica.reading.is_link_down
+    return not is_down(poll, replica) if replica.report is None else not replica.report.is_link_down
 
 
-def durable_shards(survey: ClusterPoll) -> Iterator[Finding]:
+def durable_shards(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the durable shards that have no leader or no write quorum, or whose settings differ."""
-    for problem in find_durable_problems(survey.topology, survey.states):
+    for problem in find_durable_problems(poll.topology, poll.states):
         if problem.cause == "durable-no-spare":  # that may be the operator's choice
             continue
         yield Finding(
             problem.cause,
-            survey.with_names(problem.summary),
+            poll.with_addresses(problem.summary),
             [],
-            survey.with_names(problem.advice),
+            poll.with_addresses(problem.advice),
             problem.nodes,
             can_stop_cluster=problem.is_outage,
             safe_command=problem.safe_command,
-            last_resort=forced_repair(survey) if problem.lost else None,
+            last_resort=forced_repair(poll) if problem.lost else None,
         )
 
 
-def stalled_failovers(survey: ClusterPoll) -> Iterator[Finding]:
+def stalled_failovers(poll: ClusterPoll) -> Iterator[Finding]:
     """Explain for each failed primary why none of its replicas has taken over."""
-    for primary in survey.owners:
-        if not _has_failed(survey, primary):
+    for primary in poll.owners:
+        if not _has_failed(poll, primary):
             continue
-        running = [replica for replica in survey.replicas_of(primary) if not is_down(survey, replica)]
+        running = [replica for replica in poll.replicas_of(primary) if not is_down(poll, replica)]
         if not any(map(has_copy, running)):
-            yield _no_copy(survey, primary, running)
+            yield _no_copy(poll, primary, running)
             continue
         findings = {
-            replica: _why_not_promoted(survey, primary, replica, replica.reading)
+            replica: _why_not_promoted(poll, primary, replica, replica.report)
             for replica in running
-            if replica.reading is not None
-            and has_copy(replica)
-            and "no-term" not in replica.reading.conditions
+            if replica.report is not None and has_copy(replica) and "no-term" not in replica.report.conditions
         }
         # Forcing a replica is right only for the newest one, and only if no other can win an election.
         has_candidate = any(finding.cause == "election" for finding in findings.values())
-        newest = best_replica(survey, primary)
+        newest = best_replica(poll, primary)
         for replica, finding in sorted(findings.items(), key=lambda item: item[0] is not newest):
             may_force = replica is newest and (finding.cause == "election" or not has_candidate)
             yield finding if may_force else replace(finding, last_resort=None)
 
 
-def _has_failed(survey: ClusterPoll, primary: Member) -> bool:
+def _has_failed(poll: ClusterPoll, primary: Member) -> bool:
     """Whether a primary is marked FAIL and still silent, or has lost both its address and its replicas."""
-    for peer in survey.peers_of(primary).values():
-        if peer.has_flagged(primary.id, ["fail"]) and peer.silence(primary.id) > 0:
+    for peer in poll.peers_of(primary).values():
+        if peer.has_flagged(primary.id, ["fail"]) and peer.ping_wait_seconds(primary.id) > 0:
             return True
-    is_displaced = primary.reading is None and "noaddr" in primary.line.flags  # it gets no more pings
-    return is_displaced and ("fail" in primary.line.flags or not best_replica(survey, primary))
+    is_displaced = primary.report is None and "noaddr" in primary.entry.flags  # it gets no more pings
+    return is_displaced and ("fail" in primary.entry.flags or not best_replica(poll, primary))
 
 
-def _no_copy(survey: ClusterPoll, primary: Member, empty_replicas: list[Member]) -> Finding:
+def _no_copy(poll: ClusterPoll, primary: Member, empty_replicas: list[Member]) -> Finding:
     """Report a failed primary whose data is on no running replica."""
     if empty_replicas:
         cause = "replica-empty"
@@ -163,7 +161,7 @@ def _no_copy(survey: ClusterPoll, primary: Member, empty_replicas: list[Member])
     else:
         cause = "no-replica"
         summary = f"{primary} is marked as failed, and has no running replica."
-    is_lost = is_down(survey, primary)
+    is_lost = is_down(poll, primary)
     return Finding(
         cause,
         summary,
@@ -171,77 +169,77 @@ def _no_copy(survey: ClusterPoll, primary: Member, empty_replicas: list[Member])
         "Bring it back, or a replica that has its data." if is_lost else "Reconnect it.",
         [primary.id, *(replica.id for replica in empty_replicas)],
         can_stop_cluster=True,
-        last_resort=forced_repair(survey) if is_lost else None,
+        last_resort=forced_repair(poll) if is_lost else None,
     )
 
 
-def _why_not_promoted(survey: ClusterPoll, primary: Member, replica: Member, reading: NodePoll) -> Finding:
+def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, report: NodeReport) -> Finding:
     """Explain why a replica that has a copy has not replaced its failed primary."""
-    evidence = reading.recent(Kind.NO_ELECTION, replica.id)[-1:]
+    evidence = report.recent_event_texts(Kind.NO_ELECTION, replica.id)[-1:]
     refusals = []
-    for voter in survey.live.values():
+    for voter in poll.live.values():
         seconds = _ELECTION_TIMEOUTS * voter.node_timeout
-        refusals += voter.recent_notes(Kind.VOTE_REFUSED, replica.id, seconds)[-1:]
+        refusals += voter.recent_events(Kind.VOTE_REFUSED, replica.id, seconds)[-1:]
     outdated = [refusal.text for refusal in refusals if Tag.OUTDATED in refusal.tags]
     advice = f"Bring {primary} back."
     last_resort: LastResort | None = LastResort(
         f"Only if it cannot return, promote {replica}. This loses the writes that the replica has missed",
-        shell_command("failover", survey.topology.seed, replica, "--force"),
+        shell_command("failover", poll.topology.seed, replica, "--force"),
     )
-    if "nofailover" in replica.line.flags:
+    if "nofailover" in replica.entry.flags:
         cause = "failover-disabled"
         reason = "cluster-replica-no-failover is set, or replica-priority is 0"
-    elif outdated or _is_too_old(reading, evidence):
+    elif outdated or _is_too_old(report, evidence):
         cause = "replica-too-old"
         reason = "its data is too old"
-        evidence = outdated or [_age_of_data(reading), *evidence]
+        evidence = outdated or [_age_of_data(report), *evidence]
     else:
         cause = "election"
         reason = "it has not won an election yet"
         advice = "Wait for the next attempt. It needs the votes of a majority."
         evidence += [refusal.text for refusal in refusals]
-        last_resort = forced_repair(survey) if refusals and is_down(survey, primary) else None
+        last_resort = forced_repair(poll) if refusals and is_down(poll, primary) else None
     summary = f"{replica} does not take over from {primary}: {reason}."
     nodes = [primary.id, replica.id]
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)
 
 
-def _is_too_old(reading: NodePoll, election_events: list[str]) -> bool:
+def _is_too_old(report: NodeReport, election_events: list[str]) -> bool:
     """Whether a replica considers its own data too old for an election."""
-    if has_structured_conditions(reading.fields):
-        return "replica-too-old" in reading.conditions
-    if reading.events is not None:
+    if has_structured_conditions(report.fields):
+        return "replica-too-old" in report.conditions
+    if report.events is not None:
         return "replica-too-old" in map(older_servers.infer_replica_condition, election_events)
-    limit = _validity_seconds(reading)
-    return bool(limit) and not 0 <= reading.number("master_link_down_since_seconds") <= limit
+    limit = _validity_seconds(report)
+    return bool(limit) and not 0 <= report.number("master_link_down_since_seconds") <= limit
 
 
-def _validity_seconds(reading: NodePoll) -> float:
+def _validity_seconds(report: NodeReport) -> float:
     """How long a replica may be disconnected; 0 is no limit. See `shoal.cluster.health.data_age`."""
-    factor = reading.number("cluster-replica-validity-factor")
+    factor = report.number("cluster-replica-validity-factor")
     if not factor:
         return 0
-    return reading.number("repl-ping-replica-period") + reading.node_timeout * (factor + 1)
+    return report.number("repl-ping-replica-period") + report.node_timeout * (factor + 1)
 
 
-def _age_of_data(reading: NodePoll) -> str:
+def _age_of_data(report: NodeReport) -> str:
     """Say how long a replica has been disconnected, and what its limit is."""
-    seconds = reading.number("master_link_down_since_seconds")
-    limit = _validity_seconds(reading)
+    seconds = report.number("master_link_down_since_seconds")
+    limit = _validity_seconds(report)
     if seconds < int(limit):
         return "It has not been in sync with this primary since it started"
     allowed = f", and cluster-replica-validity-factor allows {duration(limit)}" if limit else ""
     return f"It has been disconnected for {duration(seconds)}{allowed}"
 
 
-def not_serving(survey: ClusterPoll) -> Iterator[Finding]:
+def not_serving(poll: ClusterPoll) -> Iterator[Finding]:
     """Report CLUSTERDOWN. This is the fallback for an outage that no other rule explains."""
-    if waiting := [member for member, reading in survey.live.items() if not reading.is_ok]:
+    if waiting := [member for member, report in poll.live.items() if not report.is_ok]:
         yield Finding(
             "not-serving",
             f"Clients get CLUSTERDOWN from {listing(waiting)}.",
             ["After a restart or a failure, nodes wait for the result of a possible election"],
-            f"Wait for two node timeouts. If this lasts: shoal events {survey.topology.seed}",
+            f"Wait for two node timeouts. If this lasts: shoal events {poll.topology.seed}",
             [member.id for member in waiting],
             can_stop_cluster=True,
         )

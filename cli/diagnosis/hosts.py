@@ -7,7 +7,7 @@ from math import inf
 from statistics import median_high
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.wording import duration, size
 from shoal.cli.topology.conditions import CRASH_LOOP, crash_looping
 from shoal.cluster.state.history import Kind, Tag
@@ -22,22 +22,23 @@ _DISK_STATUS = {
 }
 
 
-def disk_errors(survey: ClusterPoll) -> Iterator[Finding]:
+def disk_errors(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that cannot write their AOF, a snapshot or nodes.conf."""
-    for member, reading in survey.live.items():
-        has_failed_snapshot = reading.fields.get("rdb_last_bgsave_status") == "err"
+    for member, report in poll.live.items():
+        has_failed_snapshot = report.fields.get("rdb_last_bgsave_status") == "err"
         errors = [
-            note for note in reading.recent_notes(Kind.DISK, member.id) if Tag.SNAPSHOT not in note.tags
+            note for note in report.recent_events(Kind.DISK, member.id) if Tag.SNAPSHOT not in note.tags
         ]
         if has_failed_snapshot:  # unlike the other errors, this one is recorded only once
-            history = reading.recent_notes(Kind.DISK, member.id, inf)
+            history = report.recent_events(Kind.DISK, member.id, inf)
             errors += [note for note in history if Tag.SNAPSHOT in note.tags][-1:]
         evidence = [note.text for note in errors]
-        evidence += [text for name, text in _DISK_STATUS.items() if reading.fields.get(name) == "err"]
+        evidence += [text for name, text in _DISK_STATUS.items() if report.fields.get(name) == "err"]
         if not evidence:
             continue
         if member.slots:
-            evidence += reading.recent(Kind.NO_ELECTION, member.id)[-1:]  # why it has not failed over
+            why_no_failover = report.recent_event_texts(Kind.NO_ELECTION, member.id)
+            evidence += why_no_failover[-1:]
         if any(Tag.NO_SPACE in note.tags for note in errors):
             cause = "disk-full"
             summary = f"The disk of {member} is full."
@@ -49,51 +50,51 @@ def disk_errors(survey: ClusterPoll) -> Iterator[Finding]:
         if has_failed_snapshot:
             advice += " Then send it BGSAVE."
         withholds_votes = (
-            reading.fields.get("cluster_config_save_status") == "err"
-            or "failed-nodes-conf" in reading.conditions
+            report.fields.get("cluster_config_save_status") == "err"
+            or "failed-nodes-conf" in report.conditions
         )
         yield Finding(cause, summary, evidence, advice, [member.id], can_stop_cluster=withholds_votes)
 
 
-def crash_loops(survey: ClusterPoll) -> Iterator[Finding]:
+def crash_loops(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes that keep restarting, whether or not they are up right now."""
-    for node_id in sorted(crash_looping(survey.states) & survey.members.keys()):
-        member = survey.members[node_id]
+    for node_id in sorted(crash_looping(poll.states) & poll.members.keys()):
+        member = poll.members[node_id]
         summary = CRASH_LOOP.summary(member)
         yield Finding(
             CRASH_LOOP.code, summary, [], CRASH_LOOP.remedy, [node_id], can_stop_cluster=bool(member.slots)
         )
 
 
-def full_memory(survey: ClusterPoll) -> Iterator[Finding]:
+def full_memory(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the primaries that have reached maxmemory, and may not evict."""
-    for member, reading in survey.live.items():
-        used = reading.number("used_memory") - reading.number("mem_not_counted_for_evict")
-        limit = reading.number("maxmemory")
+    for member, report in poll.live.items():
+        used = report.number("used_memory") - report.number("mem_not_counted_for_evict")
+        limit = report.number("maxmemory")
         is_full = 0 < limit <= used
-        may_evict = reading.fields.get("maxmemory_policy") != "noeviction"
-        if member in survey.primaries and is_full and not may_evict:
+        may_evict = report.fields.get("maxmemory_policy") != "noeviction"
+        if member in poll.primaries and is_full and not may_evict:
             yield Finding(
                 "memory-full",
                 f"{member} has reached maxmemory.",
                 [f"It uses {size(used)} of {size(limit)}, and refuses most writes with OOM"],
                 "Raise maxmemory, choose a maxmemory-policy that evicts, or "
-                + ("move slots to other nodes." if survey.is_cluster else "delete keys."),
+                + ("move slots to other nodes." if poll.is_cluster else "delete keys."),
                 [member.id],
             )
 
 
-def wrong_clocks(survey: ClusterPoll) -> Iterator[Finding]:
+def wrong_clocks(poll: ClusterPoll) -> Iterator[Finding]:
     """Report clock skew, and clocks that were set back.
 
     The reference is the median of the nodes, because the tool's own clock may be wrong too.
     """
-    offsets = {member: each.clock - each.time for member, each in survey.live.items() if each.clock}
+    offsets = {member: each.clock - each.time for member, each in poll.live.items() if each.clock}
     median = median_high(offsets.values()) if offsets else 0
-    tolerance = CLOCK_TOLERANCE_SECONDS + max((each.round_trip for each in survey.live.values()), default=0)
-    for member, reading in survey.live.items():
+    tolerance = CLOCK_TOLERANCE_SECONDS + max((each.round_trip for each in poll.live.values()), default=0)
+    for member, report in poll.live.items():
         skew = offsets.get(member, median) - median
-        jumps = reading.recent_notes(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
+        jumps = report.recent_events(Kind.CLOCK, member.id, CLOCK_MEMORY_SECONDS)[-1:]
         evidence = [note.text for note in jumps]
         if abs(skew) > tolerance:
             evidence.append(f"It is {duration(abs(skew))} {'ahead of' if skew > 0 else 'behind'} other nodes")

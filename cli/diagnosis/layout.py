@@ -11,8 +11,8 @@ from itertools import takewhile
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import forced_repair
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import slot_names
 from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.migrations import Migration
@@ -38,17 +38,17 @@ _STATES = {
 }
 
 
-def failing_migrations(survey: ClusterPoll) -> Iterator[Finding]:
+def failing_migrations(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the layout's migrations that have failed more than once in a row, although both ends run."""
-    for source, reading in survey.live.items():
-        if reading.fields.get("cluster_layout_state") not in ("changing", "waiting"):
+    for source, report in poll.live.items():
+        if report.fields.get("cluster_layout_state") not in ("changing", "waiting"):
             continue
-        failures = _unresolved_failures(reading)
+        failures = _unresolved_failures(report)
         if len(failures) < 2:
             continue
         last = failures[0]
-        target = survey.members.get(last.target)
-        if target not in survey.live:
+        target = poll.members.get(last.target)
+        if target not in poll.live:
             continue
         advice = (
             f"Check that {source} can reach the client port of {target} and log in there, and read the logs "
@@ -64,7 +64,7 @@ def failing_migrations(survey: ClusterPoll) -> Iterator[Finding]:
         )
 
 
-def _unresolved_failures(source: NodePoll) -> list[Migration]:
+def _unresolved_failures(source: NodeReport) -> list[Migration]:
     """Return a node's latest series of failed exports, newest first, which is how the node lists them.
 
     There is none if the node has stopped retrying, or if its current attempt has come further.
@@ -77,18 +77,18 @@ def _unresolved_failures(source: NodePoll) -> list[Migration]:
     if exports[0].is_running:
         has_come_further = exports[0].copied_bytes > max(job.copied_bytes for job in failures)
         return [] if has_come_further else failures
-    events = source.recent_notes(Kind.MIGRATION, source.node.id, _RETRY_SECONDS)
+    events = source.recent_events(Kind.MIGRATION, source.node.id, _RETRY_SECONDS)
     awaits_retry = any(event.slots & failures[0].slots for event in events)
     return failures if awaits_retry else []
 
 
-def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
+def unmet_layout(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn while the cluster differs from its layout.
 
     Each node has its own plan. The most common one is reported, because a node that is cut off has another.
     """
-    reports = [each.fields for each in survey.live.values() if each.fields.get("cluster_layout")]
-    plans = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in reports)
+    infos = [each.fields for each in poll.live.values() if each.fields.get("cluster_layout")]
+    plans = Counter(tuple(fields.get(name, "") for name in _FIELDS) for fields in infos)
     if not plans:
         return
     layout, state, step, obstacle = max(plans, key=lambda plan: plans[plan])
@@ -98,57 +98,57 @@ def unmet_layout(survey: ClusterPoll) -> Iterator[Finding]:
     summary, advice = _STATES["waiting" if state == "changing" and obstacle else state]
     command = ""
     last_resort = None
-    if unsupported := _unsupported_nodes(survey):
+    if unsupported := _unsupported_nodes(poll):
         evidence = [f"{member} takes no part in the layout" for member in unsupported] + evidence
         advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
     elif state == "paused":
-        command = shell_command("call", survey.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
-    elif errors := [text for text in (obstacle, *_last_failures(survey)) if _OUT_OF_MEMORY in text]:
+        command = shell_command("call", poll.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
+    elif errors := [text for text in (obstacle, *_last_failures(poll)) if _OUT_OF_MEMORY in text]:
         summary = _STATES["waiting"][0]
         evidence.append(f"Waiting: {errors[0]}")
         advice = _RAISE_MAXMEMORY
-    elif no_quorum := survey.root.conditions.get("no-record-quorum"):
+    elif no_quorum := poll.reference.conditions.get("no-record-quorum"):
         summary = "No migration can end, and no durable shard can fail over."
         advice = "Start or reconnect the missing keepers of the fencing table."
-        last_resort = forced_repair(survey) if down_among(survey.topology, no_quorum.nodes) else None
-    elif _is_migrating(survey):
+        last_resort = forced_repair(poll) if down_among(poll.topology, no_quorum.nodes) else None
+    elif _is_migrating(poll):
         summary, advice = _STATES["changing"]
-        evidence = [f"{job.source} migrates slots to {job.target}" for job in survey.migrations]
-    warnings = {reading.fields.get("cluster_layout_warning") for reading in survey.live.values()}
+        evidence = [f"{job.source} migrates slots to {job.target}" for job in poll.migrations]
+    warnings = {report.fields.get("cluster_layout_warning") for report in poll.live.values()}
     evidence += [f"Warning: {text}" for text in sorted(filter(None, warnings))]
     yield Finding(
         "layout",
         summary.format(layout),
         evidence,
         advice,
-        list(survey.members),
+        list(poll.members),
         is_warning=True,
         safe_command=command,
         last_resort=last_resort,
     )
 
 
-def _unsupported_nodes(survey: ClusterPoll) -> list[Member]:
+def _unsupported_nodes(poll: ClusterPoll) -> list[Member]:
     """Return the nodes that cannot take part in a layout: Redis, Valkey, and Shoal before 0.3."""
     return [
         member
-        for member, reading in survey.live.items()
-        if "cluster_state" in reading.fields and "cluster_layout" not in reading.fields
+        for member, report in poll.live.items()
+        if "cluster_state" in report.fields and "cluster_layout" not in report.fields
     ]
 
 
-def _is_migrating(survey: ClusterPoll) -> bool:
+def _is_migrating(poll: ClusterPoll) -> bool:
     """Whether slots move, and nothing is known to hold them up."""
-    live = {member.id for member in survey.live}
-    jobs = survey.migrations
+    live = {member.id for member in poll.live}
+    jobs = poll.migrations
     return bool(jobs) and all({job.source, job.target} <= live and not job.message for job in jobs)
 
 
-def _last_failures(survey: ClusterPoll) -> list[str]:
+def _last_failures(poll: ClusterPoll) -> list[str]:
     """Return the errors of the migrations that are being retried. The plan does not show them meanwhile."""
-    ended = [job for reading in survey.live.values() for job in reading.migrations if job.state == "failed"]
+    ended = [job for report in poll.live.values() for job in report.migrations if job.state == "failed"]
     return [
         job.message
         for job in ended
-        if any(job.target == each.target and job.slots & each.slots for each in survey.migrations)
+        if any(job.target == each.target and job.slots & each.slots for each in poll.migrations)
     ]

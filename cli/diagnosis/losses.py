@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.topology.zones import zone_warnings
 from shoal.cluster.state.history import Kind, Tag
 
@@ -26,38 +26,38 @@ _EVENTS = (
 )
 
 
-def lost_keys(survey: ClusterPoll) -> Iterator[Finding]:
+def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn of recent events that may have lost keys, and of backups that a replica made before a sync."""
-    for member, reading in survey.live.items():
+    for member, report in poll.live.items():
         for cause, kind, tag, advice in _EVENTS:
-            if notes := reading.recent(kind, member.id, MEMORY_SECONDS, tag=tag):
+            if notes := report.recent_event_texts(kind, member.id, MEMORY_SECONDS, tag=tag):
                 summary = f"The shard of {member} may have lost keys in the last 24 hours."
                 yield Finding(cause, summary, notes[-1:], advice, [member.id], is_warning=True)
-        if reading.number("rdb_kept_copies"):
+        if report.number("rdb_kept_copies"):
             yield Finding(
                 "kept-copy",
                 f"{member} has kept keys aside that its primary may lack.",
                 ["They are in its data directory, in a file such as dump.rdb.kept-1"],
-                f"To bring them back: shoal restore {survey.topology.seed} FILE. Then delete the file.",
+                f"To bring them back: shoal restore {poll.topology.seed} FILE. Then delete the file.",
                 [member.id],
                 is_warning=True,
             )
 
 
-def crowded_zones(survey: ClusterPoll) -> Iterator[Finding]:
+def crowded_zones(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn if the loss of one availability zone would stop a shard or the cluster.
 
     This needs every node's zone, so all must answer. Using a single zone is the operator's choice.
     """
-    zones = {each.node.address: each.fields.get("availability_zone", "") for each in survey.live.values()}
+    zones = {each.node.address: each.fields.get("availability_zone", "") for each in poll.live.values()}
     zones = {address: zone for address, zone in zones.items() if zone}
-    is_spread = survey.is_cluster and len(zones) == len(survey.members) and len(set(zones.values())) > 1
-    if is_spread and (risks := list(zone_warnings(survey.topology, zones))):
+    is_spread = poll.is_cluster and len(zones) == len(poll.members) and len(set(zones.values())) > 1
+    if is_spread and (risks := list(zone_warnings(poll.topology, zones))):
         yield Finding(
             "zone",
             "The loss of one zone would stop a shard or the cluster.",
             risks,
             "Use three zones. To move a primary, send CLUSTER FAILOVER to its replica in another zone.",
-            list(survey.members),
+            list(poll.members),
             is_warning=True,
         )

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import best_replica, forced_repair, is_down
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.topology.conditions import Condition
 from shoal.cli.topology.remedies import node_command, shell_command
 from shoal.cluster.state.history import Kind
@@ -44,19 +44,19 @@ _CAUSED_BY_PEERS = frozenset({"catching-up", "data-in-doubt", "too-few-replicas"
 """These follow the rules' findings, which tell what is wrong with the other nodes."""
 
 
-def with_node_conditions(survey: ClusterPoll, findings: list[Finding]) -> list[Finding]:
+def with_node_conditions(poll: ClusterPoll, findings: list[Finding]) -> list[Finding]:
     """Merge the nodes' conditions into the rules' findings, with causes before their consequences."""
     causes: list[Finding] = []
     consequences: list[Finding] = []
-    for member, reading in survey.live.items():
-        conditions = [each for each in reading.conditions.values() if each.code not in _LEFT_TO_RULES]
+    for member, report in poll.live.items():
+        conditions = [each for each in report.conditions.values() if each.code not in _LEFT_TO_RULES]
         overriding = [each for each in conditions if each.code in _OVERRIDES]
         for condition in overriding or conditions:
             mistakes = _findings_about(member, findings, _OVERRIDES.get(condition.code, set()))
             findings = [each for each in findings if each not in mistakes]
-            if _is_covered(survey, member, condition, findings):
+            if _is_covered(poll, member, condition, findings):
                 continue
-            finding = _as_finding(survey, member, condition)
+            finding = _as_finding(poll, member, condition)
             if finding.is_warning or condition.code in _CAUSED_BY_PEERS:
                 consequences.append(finding)
             else:
@@ -68,49 +68,47 @@ def _findings_about(member: Member, findings: Sequence[Finding], causes: set[str
     return [each for each in findings if each.cause in causes and (member.id in each.nodes or not each.nodes)]
 
 
-def _is_covered(
-    survey: ClusterPoll, member: Member, condition: Condition, findings: Sequence[Finding]
-) -> bool:
+def _is_covered(poll: ClusterPoll, member: Member, condition: Condition, findings: Sequence[Finding]) -> bool:
     """Whether a rule has reported the same problem. A broken link may be reported at either end."""
     if condition.code == "not-in-sync":
-        ends = member, survey.members.get(member.shard, member)
+        ends = member, poll.members.get(member.shard, member)
         return any(_findings_about(end, findings, _LINK) for end in ends)
     return bool(_findings_about(member, findings, _COVERED_BY.get(condition.code, set())))
 
 
-def _as_finding(survey: ClusterPoll, member: Member, condition: Condition) -> Finding:
+def _as_finding(poll: ClusterPoll, member: Member, condition: Condition) -> Finding:
     """Turn a problem that a node reports into a finding. Most are warnings if clients are served."""
-    reading = survey.live[member]
-    why_no_failover = reading.recent(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
+    report = poll.live[member]
+    why_no_failover = report.recent_event_texts(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
     finding = Finding(
         condition.code,
-        survey.with_names(condition.summary(member)),
+        poll.with_addresses(condition.summary(member)),
         why_no_failover,
-        survey.with_names(condition.remedy),
+        poll.with_addresses(condition.remedy),
         [member.id, *sorted(condition.nodes)],
         condition.slots,
         can_stop_cluster=condition.code in _OVERRIDES,
         is_warning=not (condition.stops_clients or condition.code == "hung-disk"),
-        safe_command=condition.command and node_command(reading.node.address, *condition.command.split()),
+        safe_command=condition.command and node_command(report.node.address, *condition.command.split()),
     )
-    return _advise_on_empty_primary(survey, member, finding) if condition.code == "empty-primary" else finding
+    return _advise_on_empty_primary(poll, member, finding) if condition.code == "empty-primary" else finding
 
 
-def _advise_on_empty_primary(survey: ClusterPoll, primary: Member, finding: Finding) -> Finding:
+def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Finding) -> Finding:
     """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
-    missing = [replica.id for replica in survey.replicas_of(primary) if is_down(survey, replica)]
-    successor = best_replica(survey, primary)
-    if successor is not None and survey.live[successor].node.keys:
+    missing = [replica.id for replica in poll.replicas_of(primary) if is_down(poll, replica)]
+    successor = best_replica(poll, primary)
+    if successor is not None and poll.live[successor].node.keys:
         if missing:  # one of them may have newer data, so the choice is the operator's
             return finding
         advice = f"If no replica takes over, send CLUSTER FAILOVER FORCE to {successor}, which has the data."
-        command = shell_command("failover", survey.topology.seed, successor, "--force")
+        command = shell_command("failover", poll.topology.seed, successor, "--force")
         return replace(finding, advice=advice, safe_command=command)
-    if not (missing and survey.keeps_layout):
+    if not (missing and poll.is_self_managing):
         return finding
     return replace(
         finding,
         advice="Start its replicas, which may have the last copy.",
         nodes=[primary.id, *missing],
-        last_resort=forced_repair(survey, also_lost=primary.slots),
+        last_resort=forced_repair(poll, also_lost=primary.slots),
     )

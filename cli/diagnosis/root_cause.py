@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import has_exited
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.topology.remedies import shell_command
 
 _DEGRADED = frozenset(
@@ -32,24 +32,24 @@ _SYMPTOMS = {
 """For each cause of an outage, the causes that it explains in the same shards."""
 
 
-def rank(survey: ClusterPoll, findings: Sequence[Finding]) -> list[Finding]:
+def rank(poll: ClusterPoll, findings: Sequence[Finding]) -> list[Finding]:
     """Sort the findings: those about an outage, then other problems, then warnings.
 
     Within each group they keep the order of the rules, in which causes come before their consequences.
     """
-    unserved = {owner.id for owner in survey.owners if not _is_serving(owner)}
+    unserved = {owner.id for owner in poll.owners if not _is_serving(owner)}
 
     def priority(finding: Finding) -> tuple[bool, bool]:
-        is_about_outage = _shards(survey, finding) & unserved or finding.slots & survey.uncovered
+        is_about_outage = _shards(poll, finding) & unserved or finding.slots & poll.uncovered
         return finding.is_warning, not (is_about_outage or finding.cause == "majority-lost")
 
     ranked = []
     root_causes: list[Finding] = []
     for finding in sorted(findings, key=priority):
-        if any(_explains(survey, root, finding) for root in root_causes):
+        if any(_explains(poll, root, finding) for root in root_causes):
             ranked.append(replace(finding, is_symptom=True, safe_command="", last_resort=None))
             continue
-        ranked.append(_prefer_restart(survey, finding))
+        ranked.append(_prefer_restart(poll, finding))
         if finding.cause in _SYMPTOMS:
             root_causes.append(finding)
     return ranked
@@ -67,30 +67,30 @@ def next_action(findings: Sequence[Finding]) -> Finding | None:
 
 def _is_serving(owner: Member) -> bool:
     """Whether a primary has no outage of its own. Any other shard can take the whole cluster down."""
-    if owner.reading is None:
+    if owner.report is None:
         return False
-    return not any(
-        each.is_outage for code, each in owner.reading.conditions.items() if code != "cluster-down"
-    )
+    return not any(each.is_outage for code, each in owner.report.conditions.items() if code != "cluster-down")
 
 
-def _shards(survey: ClusterPoll, finding: Finding) -> set[str]:
-    return {survey.members[node].shard for node in finding.nodes if node in survey.members}
+def _shards(poll: ClusterPoll, finding: Finding) -> set[str]:
+    return {poll.members[node].shard for node in finding.nodes if node in poll.members}
 
 
-def _explains(survey: ClusterPoll, root: Finding, finding: Finding) -> bool:
+def _explains(poll: ClusterPoll, root: Finding, finding: Finding) -> bool:
     """Whether `finding` is only a symptom of `root`."""
     if finding.cause == "rollout":  # a spare is not ready while any shard is degraded
         return True
-    is_related = root.cause == "majority-lost" or _shards(survey, root) & _shards(survey, finding)
+    is_related = root.cause == "majority-lost" or _shards(poll, root) & _shards(poll, finding)
     return bool(is_related) and finding.cause in _SYMPTOMS[root.cause]
 
 
-def _prefer_restart(survey: ClusterPoll, finding: Finding) -> Finding:
+def _prefer_restart(poll: ClusterPoll, finding: Finding) -> Finding:
     """Advise restarting a dead node of `shoal up`, which loses nothing, instead of abandoning it."""
     if finding.cause in {*_SYMPTOMS, "node-down"} - {"crash-loop"}:
         for node in finding.nodes:
-            member = survey.members.get(node)
-            if member is not None and member.is_local and has_exited(survey, member) and not member.stranger:
+            member = poll.members.get(node)
+            if member is None or not member.is_local:
+                continue
+            if has_exited(poll, member) and not member.other_node_id:
                 return replace(finding, safe_command=shell_command("restart", member.announced.port))
     return finding

@@ -8,7 +8,7 @@ from dataclasses import replace
 from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, root_cause, slots
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.node_conditions import with_node_conditions
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 
 # Causes come before their consequences.
 _RULES = (
@@ -41,34 +41,34 @@ _ROUNDS_KEPT = 30
 _RESTART_ARTIFACTS = ("wrong-address", "bus-blocked")
 
 
-def diagnose(survey: ClusterPoll) -> list[Finding]:
-    """Return all findings of one survey, including those that may be transient."""
-    findings = with_node_conditions(survey, [finding for rule in _RULES for finding in rule(survey)])
+def diagnose(poll: ClusterPoll) -> list[Finding]:
+    """Return all findings of one poll, including those that may be transient."""
+    findings = with_node_conditions(poll, [finding for rule in _RULES for finding in rule(poll)])
     if not any(finding.can_stop_cluster for finding in findings):
-        findings += failover.not_serving(survey)
-    return [with_sentences(finding, survey) for finding in findings]
+        findings += failover.not_serving(poll)
+    return [with_formatted_evidence(finding, poll) for finding in findings]
 
 
 class Diagnosis:
-    """Reports a finding once two surveys show it that have no result in common.
+    """Reports a finding once two polls show it that have no result in common.
 
-    Nodes are not read at the same instant, so one survey can show a slot without an owner while it moves. A
-    slow node keeps its last result, so the next survey can show the same mistake again.
+    Nodes are not read at the same instant, so one poll can show a slot without an owner while it moves. A
+    slow node keeps its last result, so the next poll can show the same mistake again.
     """
 
     def __init__(self) -> None:
         self.lasting: list[Finding] = []
         self.is_certain = False
-        """Whether all findings of the last survey have lasted."""
+        """Whether all findings of the last poll have lasted."""
         self._rounds: deque[list[Finding]] = deque(maxlen=_ROUNDS_KEPT)
 
-    def update(self, survey: ClusterPoll) -> None:
-        """Diagnose the survey of a new round, and keep the findings that an independent one has shown too."""
-        findings = diagnose(survey)
-        rounds_back = min(survey.age + 1, _ROUNDS_KEPT)
+    def update(self, poll: ClusterPoll) -> None:
+        """Diagnose the poll of a new round, and keep the findings that an independent one has shown too."""
+        findings = diagnose(poll)
+        rounds_back = min(poll.age + 1, _ROUNDS_KEPT)
         earlier = self._rounds[-rounds_back] if rounds_back <= len(self._rounds) else []
         confirmed = [new for new in findings if any(_is_confirmed(new, old) for old in earlier)]
-        self.lasting = root_cause.rank(survey, confirmed)
+        self.lasting = root_cause.rank(poll, confirmed)
         self.is_certain = len(self.lasting) == len(findings)
         self._rounds.append(findings)
 
@@ -76,8 +76,8 @@ class Diagnosis:
 def _is_confirmed(new: Finding, old: Finding) -> bool:
     """Whether an earlier finding shows the same problem.
 
-    The cause of a node's problem may differ, because the later survey can see more. The exceptions are a
-    wrong address and a blocked port: a node that dies or starts during a survey looks like that once.
+    The cause of a node's problem may differ, because the later poll can see more. The exceptions are a
+    wrong address and a blocked port: a node that dies or starts during a poll looks like that once.
     """
     if new.slots:
         return new.cause == old.cause and bool(new.slots & old.slots)
@@ -85,7 +85,7 @@ def _is_confirmed(new: Finding, old: Finding) -> bool:
     return (new.cause == old.cause or may_change) and not {*new.nodes}.isdisjoint(old.nodes)
 
 
-def with_sentences(finding: Finding, survey: ClusterPoll) -> Finding:
+def with_formatted_evidence(finding: Finding, poll: ClusterPoll) -> Finding:
     """Format the evidence for display: addresses instead of IDs, full stops, and no duplicates."""
-    sentences = (f"{survey.with_names(text).rstrip('.')}." for text in finding.evidence if text)
+    sentences = (f"{poll.with_addresses(text).rstrip('.')}." for text in finding.evidence if text)
     return replace(finding, evidence=list(dict.fromkeys(sentences)))

@@ -9,7 +9,7 @@ from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import is_loopback
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.wording import listing
 from shoal.cli.settings.differences import Comparison, compare
 from shoal.cli.settings.eviction import ADVICE, eviction_risks
@@ -20,7 +20,7 @@ from shoal.cli.topology.views import LiveNode
 _ALL_ADDRESSES = {b"*", b"0.0.0.0", b"::*", b"::"}
 
 
-async def examine_settings(survey: ClusterPoll, credentials: Credentials) -> list[Finding]:
+async def examine_settings(poll: ClusterPoll, credentials: Credentials) -> list[Finding]:
     """Read the settings of all nodes, and return warnings about differences and risky values."""
     links: dict[str, Client] = {}
     async with AsyncExitStack() as stack:
@@ -29,9 +29,9 @@ async def examine_settings(survey: ClusterPoll, credentials: Credentials) -> lis
             with suppress(CliError):
                 links[node.id] = await stack.enter_async_context(connected(node.address, credentials))
 
-        await for_each(survey.topology.nodes, open_link)
-        comparison = await compare([node for node in survey.topology.nodes if node.id in links], links)
-        on_loopback = announcing_loopback(comparison) if survey.is_cluster else []
+        await for_each(poll.topology.nodes, open_link)
+        comparison = await compare([node for node in poll.topology.nodes if node.id in links], links)
+        on_loopback = announcing_loopback(comparison) if poll.is_cluster else []
         misleading = await _without_client_address(on_loopback, links)
     return [
         *differing_nodes(comparison),
@@ -59,7 +59,7 @@ def announcing_loopback(comparison: Comparison) -> list[LiveNode]:
         settings = comparison.settings[node.id]
         bound = {address.removeprefix(b"-") for address in settings.value("bind").split()}
         announces_ip = settings.value("cluster-preferred-endpoint-type") in (b"ip", b"")
-        return announces_ip and is_loopback(node.line.host) and not bound.isdisjoint(_ALL_ADDRESSES)
+        return announces_ip and is_loopback(node.entry.host) and not bound.isdisjoint(_ALL_ADDRESSES)
 
     return list(filter(misleads, comparison.nodes))
 
@@ -75,7 +75,7 @@ async def _without_client_address(nodes: Sequence[LiveNode], links: Mapping[str,
 
 def loopback_addresses(nodes: Sequence[LiveNode]) -> Iterator[Finding]:
     if nodes:
-        announced = listing(node.line.address for node in nodes)
+        announced = listing(node.entry.address for node in nodes)
         yield Finding(
             "loopback-address",
             "Nodes listen on all addresses, but announce a loopback address.",

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import forced_repair, is_down
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.remedies import (
@@ -21,18 +21,18 @@ from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 _RESHARD_PAUSE_SECONDS = 10
 
 
-def is_resharding(survey: ClusterPoll, node_id: str) -> bool:
+def is_resharding(poll: ClusterPoll, node_id: str) -> bool:
     """Whether a tool is moving slots key by key from or to this node."""
-    reading = survey.members[node_id].reading if node_id in survey.members else None
-    return reading is not None and reading.time - reading.keys_moved_at < _RESHARD_PAUSE_SECONDS
+    report = poll.members[node_id].report if node_id in poll.members else None
+    return report is not None and report.time - report.keys_moved_at < _RESHARD_PAUSE_SECONDS
 
 
-def equal_epochs(survey: ClusterPoll) -> Iterator[Finding]:
+def equal_epochs(poll: ClusterPoll) -> Iterator[Finding]:
     """Report a config epoch collision that the primaries have not resolved."""
     by_epoch: defaultdict[int, list[Member]] = defaultdict(list)
-    for member in survey.live:
-        if survey.is_cluster and member.line.ranges:
-            by_epoch[member.line.config_epoch].append(member)
+    for member in poll.live:
+        if poll.is_cluster and member.entry.ranges:
+            by_epoch[member.entry.config_epoch].append(member)
     for epoch, members in by_epoch.items():
         if len(members) > 1:
             yield Finding(
@@ -47,64 +47,61 @@ def equal_epochs(survey: ClusterPoll) -> Iterator[Finding]:
             )
 
 
-def uncovered_slots(survey: ClusterPoll) -> Iterator[Finding]:
+def uncovered_slots(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the slots that have no owner. The remedy depends on where their keys may be."""
-    if not survey.uncovered:
+    if not poll.uncovered:
         return
     finding = Finding(
         "uncovered-slot",
-        f"No node owns {slot_names(survey.uncovered)}.",
+        f"No node owns {slot_names(poll.uncovered)}.",
         ["Clients get CLUSTERDOWN for these keys, and with cluster-require-full-coverage for all keys"],
         "Form a cluster with shoal create, or join one with shoal add-node.",
-        slots=survey.uncovered,
+        slots=poll.uncovered,
         can_stop_cluster=True,
     )
-    has_absent_nodes = len(survey.live) < len(survey.members)
-    if orphans := _orphaned_replicas(survey):
+    has_absent_nodes = len(poll.live) < len(poll.members)
+    if orphans := _orphaned_replicas(poll):
         advice = (
             f"Their keys may be on {listing(orphans)}. First send CLUSTER FAILOVER TAKEOVER to the one with "
-            f"the newest data. Only then: {_fix_command(survey)}"
+            f"the newest data. Only then: {_fix_command(poll)}"
         )
         yield replace(finding, advice=advice)
-    elif has_absent_nodes or (survey.keeps_layout and not survey.owners):
-        yield replace(finding, advice="Start the nodes that had them.", last_resort=forced_repair(survey))
-    elif survey.owners:
-        yield replace(finding, advice="Assign an owner.", safe_command=_fix_command(survey))
+    elif has_absent_nodes or (poll.is_self_managing and not poll.owners):
+        yield replace(finding, advice="Start the nodes that had them.", last_resort=forced_repair(poll))
+    elif poll.owners:
+        yield replace(finding, advice="Assign an owner.", safe_command=_fix_command(poll))
     else:
         yield finding
 
 
-def _orphaned_replicas(survey: ClusterPoll) -> list[Member]:
+def _orphaned_replicas(poll: ClusterPoll) -> list[Member]:
     """Return the replicas with keys whose primary has no slots. `shoal fix` looks only at primaries."""
-    owners = {owner.id for owner in survey.owners}
+    owners = {owner.id for owner in poll.owners}
     return [
         member
-        for member, reading in survey.live.items()
-        if member.line.primary_id
-        and member.shard not in owners
-        and reading.node.keys
-        and reading.is_link_down
+        for member, report in poll.live.items()
+        if member.entry.primary_id and member.shard not in owners and report.node.keys and report.is_link_down
     ]
 
 
-def _fix_command(survey: ClusterPoll) -> str:
-    return shell_command("fix", survey.topology.seed, "--yes")
+def _fix_command(poll: ClusterPoll) -> str:
+    return shell_command("fix", poll.topology.seed, "--yes")
 
 
-def stray_keys(survey: ClusterPoll) -> Iterator[Finding]:
+def stray_keys(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn of the keys that a primary has kept in slots of other shards, for example from an old snapshot."""
-    for member, reading in survey.live.items():
-        condition = reading.conditions.get("stray-keys")
-        if condition is None or not condition.slots or is_resharding(survey, member.id):
+    for member, report in poll.live.items():
+        condition = report.conditions.get("stray-keys")
+        if condition is None or not condition.slots or is_resharding(poll, member.id):
             continue
         # If a slot's owner is down, or still moves keys here, these may be the only copies.
-        served = sum(owner.slots for owner in survey.owners if owner is not member and owner in survey.live)
-        for slots in open_routes(survey).values():
+        served = sum(owner.slots for owner in poll.owners if owner is not member and owner in poll.live)
+        for slots in open_routes(poll).values():
             served &= ~slots
         bounds = _enclosing_ranges(condition.slots, within=served)
         trim = LastResort(
             "If the owners have the data, delete the stray keys with TRIMSLOTS. This loses them for good",
-            node_command(reading.node.address, "TRIMSLOTS", "RANGES", len(bounds) // 2, *bounds),
+            node_command(report.node.address, "TRIMSLOTS", "RANGES", len(bounds) // 2, *bounds),
         )
         yield Finding(
             "stray-keys",
@@ -128,59 +125,59 @@ def _enclosing_ranges(slots: int, *, within: int) -> list[int]:
     return bounds
 
 
-def open_routes(survey: ClusterPoll) -> dict[tuple[str, str], int]:
+def open_routes(poll: ClusterPoll) -> dict[tuple[str, str], int]:
     """The open slots, by the ids of their source and their target."""
     routes: defaultdict[tuple[str, str], int] = defaultdict(int)
-    for opened in find_open_slots(survey.topology):
+    for opened in find_open_slots(poll.topology):
         routes[opened.source, opened.target] |= 1 << opened.slot
     return routes
 
 
-def open_slots(survey: ClusterPoll) -> Iterator[Finding]:
+def open_slots(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the slots that are still marked as migrating or importing, although no keys move."""
-    for (source, target), slots in open_routes(survey).items():
-        if is_resharding(survey, source) or is_resharding(survey, target):
+    for (source, target), slots in open_routes(poll).items():
+        if is_resharding(poll, source) or is_resharding(poll, target):
             continue
-        is_reachable = all(owner in survey.live for owner in survey.owners)
+        is_reachable = all(owner in poll.live for owner in poll.owners)
         yield Finding(
             "open-slot",
-            survey.with_names(f"The move of {slot_names(slots)} from {source} to {target} is still open."),
+            poll.with_addresses(f"The move of {slot_names(slots)} from {source} to {target} is still open."),
             ["Clients can get ASK for keys that the source lacks, and TRYAGAIN for several keys"],
             "If no reshard is running, finish the move." if is_reachable else "Start the missing primaries.",
             [source, target],
             slots,
-            safe_command=_fix_command(survey) if is_reachable else "",
+            safe_command=_fix_command(poll) if is_reachable else "",
         )
 
 
-def stalled_migrations(survey: ClusterPoll) -> Iterator[Finding]:
+def stalled_migrations(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the atomic migrations whose target is down."""
-    for job in survey.migrations:
-        target = survey.members.get(job.target)
-        if target is not None and is_down(survey, target):
+    for job in poll.migrations:
+        target = poll.members.get(job.target)
+        if target is not None and is_down(poll, target):
             yield Finding(
                 "stalled-migration",
                 f"The migration of {slot_names(job.slots)} waits for {target}.",
                 [f"Its state is {job.state}", job.message],
-                f"Bring {target} back. For other ways out: shoal check {survey.topology.seed}",
+                f"Bring {target} back. For other ways out: shoal check {poll.topology.seed}",
                 [job.source, job.target],
                 job.slots,
             )
 
 
-def stale_views(survey: ClusterPoll) -> Iterator[Finding]:
+def stale_views(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the nodes whose slot map has a wrong owner.
 
     Owners in a running reshard are skipped, because gossip takes a moment to reach all nodes.
     """
     stale: defaultdict[int, list[Member]] = defaultdict(list)
-    settled = [owner for owner in survey.owners if not is_resharding(survey, owner.id)]
-    for member, reading in survey.live.items():
+    settled = [owner for owner in poll.owners if not is_resharding(poll, owner.id)]
+    for member, report in poll.live.items():
         wrong = 0
         for owner in settled:
-            line = reading.lines.get(owner.id)
-            if line is None or line.ranges != owner.line.ranges:
-                wrong |= owner.slots & ~(line.slot_bits if line else 0)
+            entry = report.entries.get(owner.id)
+            if entry is None or entry.ranges != owner.entry.ranges:
+                wrong |= owner.slots & ~(entry.slot_bits if entry else 0)
         if wrong:
             stale[wrong].append(member)
     for slots, members in stale.items():
@@ -188,7 +185,7 @@ def stale_views(survey: ClusterPoll) -> Iterator[Finding]:
             "stale-view",
             f"The owner of {slot_names(slots)} is out of date on {listing(members)}.",
             ["Clients that ask there are not sent to the owner"],
-            f"Check the cluster bus. If it works: shoal fix {survey.topology.seed}",
+            f"Check the cluster bus. If it works: shoal fix {poll.topology.seed}",
             [member.id for member in members],
             slots,
         )

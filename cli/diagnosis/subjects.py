@@ -10,8 +10,8 @@ from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address, obvious_address
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.databases import DatabaseRow, database_rows
-from shoal.cli.observe.survey import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.databases import home_slot_ranges, name_databases
 from shoal.cli.topology.single_shard import failover_warnings, growth_facts
@@ -35,9 +35,9 @@ class Subject:
     """The IDs of the nodes of its shard, or of all nodes."""
     slots: int
 
-    def is_affected(self, finding: Finding, survey: ClusterPoll) -> bool:
+    def is_affected(self, finding: Finding, poll: ClusterPoll) -> bool:
         """Whether a finding concerns this subject. While the cluster is down, its possible causes all do."""
-        if finding.can_stop_cluster and not all(reading.is_ok for reading in survey.live.values()):
+        if finding.can_stop_cluster and not all(report.is_ok for report in poll.live.values()):
             return True
         return self._overlaps(finding.slots, has_node=not self.nodes.isdisjoint(finding.nodes))
 
@@ -55,74 +55,72 @@ class Subject:
 
 
 def find_subject(
-    survey: ClusterPoll, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
+    poll: ClusterPoll, text: str, kind: str | None, database: int = 0, seed: LiveNode | None = None
 ) -> Subject:
     """Resolve the argument of `shoal why`.
 
     Without a `kind`, it is the first that fits: the cluster, a node, a slot, a database or a key.
     """
-    if survey.is_cluster and database >= survey.root.node.databases:
-        raise CliError(f"{survey.topology.seed} does not serve database {database}")
+    if poll.is_cluster and database >= poll.reference.node.databases:
+        raise CliError(f"{poll.topology.seed} does not serve database {database}")
     is_number = text.isascii() and text.isdigit() and len(text) <= 5
-    is_slot = survey.is_cluster and is_number and int(text) < SLOT_COUNT
+    is_slot = poll.is_cluster and is_number and int(text) < SLOT_COUNT
     if kind is None and text == "cluster":
-        return _cluster_subject(survey)
-    if kind == "database" or (kind is None and _DATABASE.fullmatch(text) and survey.topology.whole_databases):
-        return _database_subject(survey, text)
-    matches = [member for member in survey.members.values() if _is_named(member, text)]
+        return _cluster_subject(poll)
+    if kind == "database" or (kind is None and _DATABASE.fullmatch(text) and poll.topology.whole_databases):
+        return _database_subject(poll, text)
+    matches = [member for member in poll.members.values() if _is_named(member, text)]
     if kind == "node" or (kind is None and (matches or obvious_address(text))):
         # In a container, a node announces another address than 127.0.0.1, and all nodes have the same port.
-        if len(matches) != 1 and seed and seed.id in survey.members and _is_address(seed.address, text):
-            matches = [survey.members[seed.id]]
+        if len(matches) != 1 and seed and seed.id in poll.members and _is_address(seed.address, text):
+            matches = [poll.members[seed.id]]
         if len(matches) != 1:
             raise CliError(
-                f"{text} does not name one node; give one of {listing(matches or survey.members.values())}, "
+                f"{text} does not name one node; give one of {listing(matches or poll.members.values())}, "
                 "or add --as slot or --as key"
             )
         hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
         (member,) = matches
-        facts = [_role(survey, member), *_database_facts(survey, among=member.slots), *hint]
-        return Subject("node", facts, _shard(survey, member), member.slots)
-    if not survey.is_cluster:
+        facts = [_role(poll, member), *_database_facts(poll, among=member.slots), *hint]
+        return Subject("node", facts, _shard(poll, member), member.slots)
+    if not poll.is_cluster:
         if kind == "slot":
-            raise CliError(f"{survey.topology.seed} is not in cluster mode, so it has no slots")
-        return Subject(
-            "key", [f"All keys belong to {listing(survey.primaries)}."], frozenset(survey.members), 0
-        )
+            raise CliError(f"{poll.topology.seed} is not in cluster mode, so it has no slots")
+        return Subject("key", [f"All keys belong to {listing(poll.primaries)}."], frozenset(poll.members), 0)
     if kind == "slot" and not is_slot:
         raise CliError(f"{text!r} is not a slot; give a number from 0 to {SLOT_COUNT - 1}")
     if is_slot and kind != "key":
-        return _slot_subject(survey, "slot", int(text), [])
-    return _key_subject(survey, text, database)
+        return _slot_subject(poll, "slot", int(text), [])
+    return _key_subject(poll, text, database)
 
 
-def names_unlisted_node(survey: ClusterPoll, text: str, kind: str | None) -> bool:
-    """Whether `text` must mean a node, but is none of the names that the survey has for one."""
+def names_unlisted_node(poll: ClusterPoll, text: str, kind: str | None) -> bool:
+    """Whether `text` must mean a node, but is none of the names that the poll has for one."""
     means_node = kind == "node" or (kind is None and obvious_address(text) is not None)
-    return means_node and not any(_is_named(member, text) for member in survey.members.values())
+    return means_node and not any(_is_named(member, text) for member in poll.members.values())
 
 
-def _key_subject(survey: ClusterPoll, text: str, database: int) -> Subject:
-    if database in survey.topology.whole_databases:
-        subject = _database_subject(survey, str(database))
+def _key_subject(poll: ClusterPoll, text: str, database: int) -> Subject:
+    if database in poll.topology.whole_databases:
+        subject = _database_subject(poll, str(database))
         return replace(
             subject, kind="key", facts=[f'The key "{text}" lives with its database.', *subject.facts]
         )
     slot = key_slot(os.fsencode(text))
-    where = " In database 0, that decides its shard." if survey.topology.whole_databases else ""
-    return _slot_subject(survey, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])
+    where = " In database 0, that decides its shard." if poll.topology.whole_databases else ""
+    return _slot_subject(poll, "key", slot, [f'The key "{text}" belongs to slot {slot}.{where}'])
 
 
-def _cluster_subject(survey: ClusterPoll) -> Subject:
-    answers = f"{len(survey.live)} of {len(survey.members)} nodes answer."
-    answers = "The node answers." if len(survey.members) == len(survey.live) == 1 else answers
-    facts = [*_single_shard_facts(survey), *_database_facts(survey)] if survey.is_cluster else [_STANDALONE]
-    return Subject("cluster", [answers, *facts], frozenset(survey.members), ALL_SLOTS)
+def _cluster_subject(poll: ClusterPoll) -> Subject:
+    answers = f"{len(poll.live)} of {len(poll.members)} nodes answer."
+    answers = "The node answers." if len(poll.members) == len(poll.live) == 1 else answers
+    facts = [*_single_shard_facts(poll), *_database_facts(poll)] if poll.is_cluster else [_STANDALONE]
+    return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS)
 
 
-def _database_facts(survey: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
+def _database_facts(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
     """A line for each database that may have keys, and one for the empty ones of each primary."""
-    rows = [row for row in database_rows(survey) if among >> row.slot & 1]
+    rows = [row for row in database_rows(poll) if among >> row.slot & 1]
     empty: dict[str | None, list[int]] = {}
     for row in rows:
         if row.keys == 0:
@@ -138,22 +136,22 @@ def _place_of(row: DatabaseRow) -> str:
     return f"Database {row.number} lives on {row.node}, with slot {row.slot}.{keys}"
 
 
-def _database_subject(survey: ClusterPoll, text: str) -> Subject:
+def _database_subject(poll: ClusterPoll, text: str) -> Subject:
     """Describe a database, given as "3" or "db3". One above 0 lives on the owner of its home slot."""
     if not (found := _DATABASE.fullmatch(text) or _DATABASE.fullmatch(f"db{text}")):
         raise CliError(f"{text!r} is not a database; give its number")
-    if int(found[1]) == 0 and survey.topology.whole_databases:
+    if int(found[1]) == 0 and poll.topology.whole_databases:
         spread = "Database 0 is spread over all shards. Each key lives with its own slot."
-        return replace(_cluster_subject(survey), facts=[spread])
-    ((slot, _),) = home_slot_ranges(survey.topology, [int(found[1])])
-    (row,) = (row for row in database_rows(survey) if row.slot == slot)
-    owner = survey.owner_of(slot)
-    facts = [_place_of(row), *([_role(survey, owner)] if owner else []), *_migrations_of(survey, slot)]
-    return Subject("database", facts, _shard(survey, owner) if owner else frozenset(), 1 << slot)
+        return replace(_cluster_subject(poll), facts=[spread])
+    ((slot, _),) = home_slot_ranges(poll.topology, [int(found[1])])
+    (row,) = (row for row in database_rows(poll) if row.slot == slot)
+    owner = poll.owner_of(slot)
+    facts = [_place_of(row), *([_role(poll, owner)] if owner else []), *_migrations_of(poll, slot)]
+    return Subject("database", facts, _shard(poll, owner) if owner else frozenset(), 1 << slot)
 
 
-def _single_shard_facts(survey: ClusterPoll) -> list[str]:
-    view = survey.topology
+def _single_shard_facts(poll: ClusterPoll) -> list[str]:
+    view = poll.topology
     if view.single_shard is None:
         return []
     summary = (
@@ -166,8 +164,8 @@ def _is_named(member: Member, text: str) -> bool:
     """Whether `text` is a node's address, its port or a prefix of its ID."""
     addresses = [
         member.announced,
-        *member.line.listed_addresses,
-        *([member.reading.node.address] if member.reading else []),
+        *member.entry.listed_addresses,
+        *([member.report.node.address] if member.report else []),
     ]
     is_prefix = len(text) >= _MIN_ID_PREFIX and text.isalnum() and member.id.startswith(text.lower())
     return is_prefix or any(_is_address(address, text) for address in addresses)
@@ -177,42 +175,40 @@ def _is_address(address: Address, text: str) -> bool:
     return text in (str(address), str(address.port)) or obvious_address(text) == address
 
 
-def _shard(survey: ClusterPoll, member: Member) -> frozenset[str]:
-    return frozenset(other.id for other in survey.members.values() if other.shard == member.shard)
+def _shard(poll: ClusterPoll, member: Member) -> frozenset[str]:
+    return frozenset(other.id for other in poll.members.values() if other.shard == member.shard)
 
 
-def _role(survey: ClusterPoll, member: Member) -> str:
+def _role(poll: ClusterPoll, member: Member) -> str:
     """Describe a node's role, slots and replicas."""
-    if member.line.primary_id:
-        return f"{member} is a replica of {survey.with_names(member.line.primary_id)}."
-    if survey.role_of(member) == "witness":
+    if member.entry.primary_id:
+        return f"{member} is a replica of {poll.with_addresses(member.entry.primary_id)}."
+    if poll.role_of(member) == "witness":
         return f"{member} is a witness. It votes, and holds no data."
-    if survey.is_cluster and not member.slots:
+    if poll.is_cluster and not member.slots:
         return f"{member} is a primary without slots."
-    replicas = listing(survey.replicas_of(member))
+    replicas = listing(poll.replicas_of(member))
     backup = f"It is replicated by {replicas}." if replicas else "It has no replica."
-    role = f"the primary of {slot_names(member.slots)}" if survey.is_cluster else "a standalone primary"
+    role = f"the primary of {slot_names(member.slots)}" if poll.is_cluster else "a standalone primary"
     return f"{member} is {role}. {backup}"
 
 
-def _slot_subject(survey: ClusterPoll, kind: str, slot: int, facts: list[str]) -> Subject:
-    owner = survey.owner_of(slot)
+def _slot_subject(poll: ClusterPoll, kind: str, slot: int, facts: list[str]) -> Subject:
+    owner = poll.owner_of(slot)
     if owner is None:
         return Subject(kind, [*facts, f"Slot {slot} has no owner."], frozenset(), 1 << slot)
     others = (
         f"Other nodes redirect clients with MOVED {slot} {owner.announced}. A cluster client follows that."
     )
-    if survey.topology.single_shard is not None:
+    if poll.topology.single_shard is not None:
         others = "Its replicas serve reads, and answer writes with READONLY."
     facts = [*facts, f"Slot {slot} is owned by {owner}.", others]
-    if target := dict(owner.line.migrating).get(slot):
-        facts.append(survey.with_names(f"The owner redirects with ASK to {target} for keys that it lacks."))
-    facts += [
-        f"It is the home of database {row.number}." for row in database_rows(survey) if row.slot == slot
-    ]
-    return Subject(kind, [*facts, *_migrations_of(survey, slot)], _shard(survey, owner), 1 << slot)
+    if target := dict(owner.entry.migrating).get(slot):
+        facts.append(poll.with_addresses(f"The owner redirects with ASK to {target} for keys that it lacks."))
+    facts += [f"It is the home of database {row.number}." for row in database_rows(poll) if row.slot == slot]
+    return Subject(kind, [*facts, *_migrations_of(poll, slot)], _shard(poll, owner), 1 << slot)
 
 
-def _migrations_of(survey: ClusterPoll, slot: int) -> list[str]:
-    jobs = (job for job in survey.migrations if job.slots >> slot & 1)
-    return [survey.with_names(f"The slot is moving to {job.target} ({job.state}).") for job in jobs]
+def _migrations_of(poll: ClusterPoll, slot: int) -> list[str]:
+    jobs = (job for job in poll.migrations if job.slots >> slot & 1)
+    return [poll.with_addresses(f"The slot is moving to {job.target} ({job.state}).") for job in jobs]

@@ -47,7 +47,7 @@ def wait_until_ok(problem: Callable[[], str], timeout: float) -> None:
         time.sleep(min(0.01 + elapsed / 20, 0.1))
 
 
-def tell_time(fd: int) -> None:
+def serve_time(fd: int) -> None:
     """Answer a node's questions with this program's time, until the node is gone.
 
     freezegun gives the real time to code that `threading` has called. A greenlet would answer only while the

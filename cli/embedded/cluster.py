@@ -17,7 +17,7 @@ from shoal.cli.embedded.health import find_problem, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
 from shoal.cli.embedded.node import Node, login_in_url
 from shoal.cli.embedded.process import REPLY_TIMEOUT, NodeProcess
-from shoal.cli.embedded.snapshots import Contents, all_commands
+from shoal.cli.embedded.snapshots import SnapshotContents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import Command
@@ -26,7 +26,7 @@ from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN
 from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
-from shoal.cli.topology.views import NodeEntry, own_line
+from shoal.cli.topology.views import NodeEntry, own_entry
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 if TYPE_CHECKING:
@@ -233,7 +233,7 @@ class ClusterNodes(NodeGroup):
 
         `node` is the replica, or its primary.
         """
-        if own_line(read_view(self._process_of(node))).is_primary:
+        if own_entry(read_view(self._process_of(node))).is_primary:
             replicas = self.replicas_of(node)
             if not replicas:
                 raise Error(f"{node} has no running replica")
@@ -242,7 +242,7 @@ class ClusterNodes(NodeGroup):
         replica.call("CLUSTER", "FAILOVER")
 
         def problem() -> str:
-            is_promoted = own_line(read_view(replica)).is_primary
+            is_promoted = own_entry(read_view(replica)).is_primary
             return find_problem(self._processes) if is_promoted else f"{replica} is still a replica"
 
         wait_until_ok(problem, timeout)
@@ -264,7 +264,7 @@ class ClusterNodes(NodeGroup):
         responsive = (
             process for process in self._processes[: self._data_node_count] if process.is_responsive
         )
-        return {self._nodes[process]: own_line(read_view(process)) for process in responsive}
+        return {self._nodes[process]: own_entry(read_view(process)) for process in responsive}
 
     def _process_of(self, node: Node) -> NodeProcess:
         if node not in self.nodes:
@@ -320,7 +320,7 @@ class ClusterNodes(NodeGroup):
             process.wait_ready()
             process.id = process.call("CLUSTER", "MYID").text
         ports = [process.port for process in self._processes]
-        root = str(self._processes[0].home.parent)
+        root = str(self._processes[0].node_dir.parent)
         administer("form", self.password, root, ports, self._replica_count, self._data_node_count)
         self.wait_ok()
         for process in self._processes:
@@ -329,7 +329,7 @@ class ClusterNodes(NodeGroup):
     def _flush(self) -> None:
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
 
-    def _load(self, contents: Contents) -> None:
+    def _load(self, contents: SnapshotContents) -> None:
         """Load a snapshot's contents, each key on its owner, and wait for the replicas."""
         primaries = self._processes[: self._primary_count]
         if contents.split_rule and len(primaries) > 1:  # on two shards, it would stop without an error
@@ -342,12 +342,12 @@ class ClusterNodes(NodeGroup):
                 raise Error(f"it has keys in database {last}, which this cluster lacks; see plain=True")
             primaries[0].call_many(contents.definitions)
             for process in primaries:
-                owned = own_line(read_view(process)).slot_bits
+                owned = own_entry(read_view(process)).slot_bits
                 share = {
                     db: {key: command for key, command in keys.items() if owned >> key_slot(key) & 1}
                     for db, keys in contents.keys.items()
                 }
-                process.call_many(all_commands(Contents(contents.functions, [], share)))
+                process.call_many(all_commands(SnapshotContents(contents.functions, [], share)))
         wait_for_replicas(self._processes[: self._data_node_count], _TIMEOUT)
 
 
@@ -423,7 +423,8 @@ class Cluster(ClusterNodes):
         self._require_full_connectivity()
         target = self._disturb(to)
         self.wait_ok()
-        administrator()("move_slots", self.password, str(target.home.parent), target.port, target.id, wanted)
+        administer = administrator()
+        administer("move_slots", self.password, str(target.node_dir.parent), target.port, target.id, wanted)
         self.wait_ok()
 
     @contextmanager

@@ -78,7 +78,7 @@ class CommandFaults(ABC):
         """Give a list that has the clients' commands when the `with` block ends, such as `("GET", "key")`."""
         commands: list[tuple[str, ...]] = []
         processes = self._processes
-        with closing(Rule(processes[0].home.parent, "record")) as rule:
+        with closing(Rule(processes[0].node_dir.parent, "record")) as rule:
             try:
                 with _in_force(processes, rule):
                     yield commands
@@ -138,7 +138,7 @@ def _effect(kind: str, error: str | None, seconds: float | None) -> dict[str, An
 def _fault(processes: list[NodeProcess], kind: str, options: dict[str, Any], target: str) -> Iterator[None]:
     """Apply a fault within the block, and raise NeverFiredError if it hits no command."""
     __tracebackhide__ = True
-    with closing(Rule(processes[0].home.parent, kind, **options)) as rule:
+    with closing(Rule(processes[0].node_dir.parent, kind, **options)) as rule:
         with _in_force(processes, rule):
             yield
             was_reset = rule not in processes[0].rules
@@ -165,7 +165,7 @@ def _in_force(processes: Sequence[NodeProcess], rule: Rule) -> Iterator[None]:
 
 
 @contextmanager
-def everywhere(*rules: Rule) -> Iterator[None]:
+def on_all_nodes(*rules: Rule) -> Iterator[None]:
     """Apply rules to all nodes of this program, also to those that start or are reset meanwhile."""
     NodeProcess.common_rules.extend(rules)
     try:

@@ -20,7 +20,7 @@ from shoal.cli.embedded.faults import CommandFaults, has_fault_rule
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
-from shoal.cli.embedded.snapshots import Contents, read_snapshot
+from shoal.cli.embedded.snapshots import SnapshotContents, read_snapshot
 from shoal.cli.embedded.threads import run_to_completion
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -47,7 +47,7 @@ class NodeGroup(CommandFaults):
         self._nodes: dict[NodeProcess, Node] = {}
         self._cleanup = ExitStack()
         self._snapshot = None if snapshot is None else Path(snapshot).absolute()
-        self._contents: dict[Path, Contents] = {}
+        self._contents: dict[Path, SnapshotContents] = {}
         self._follows_clock = follow_clock
         self._owner_pid = 0
         self._needs_rebuild = False
@@ -85,8 +85,8 @@ class NodeGroup(CommandFaults):
         self._start(lambda: None)
         return self
 
-    def _start(self, meanwhile: Callable[[], None]) -> None:
-        """Launch the nodes, run `meanwhile`, and wait until they serve. A failure undoes everything."""
+    def _start(self, while_starting: Callable[[], None]) -> None:
+        """Launch the nodes, run `while_starting`, and wait until they serve. A failure undoes everything."""
         if not CAN_RUN_NODES:
             raise Error(NEEDS_POSIX)
         if self._nodes:
@@ -101,7 +101,7 @@ class NodeGroup(CommandFaults):
             cleanup.callback(self._contents.clear)
             self._set_clock(Clock(self._follows_clock))
             NodeProcess.launch_all(self._processes)
-            meanwhile()
+            while_starting()
             self._read_snapshot()
             self._bring_up()
             self._fill()
@@ -179,7 +179,7 @@ class NodeGroup(CommandFaults):
             process.kill()
             process.clock = Clock(self._follows_clock)
             process.unreachable.clear()
-            shutil.rmtree(process.home, ignore_errors=True)
+            shutil.rmtree(process.node_dir, ignore_errors=True)
         NodeProcess.launch_all(self._processes)
         self._bring_up()
 
@@ -194,7 +194,7 @@ class NodeGroup(CommandFaults):
         if name := split_words(self._directives.get("dbfilename", "dump.rdb").encode())[0]:
             for process in self._processes:
                 with suppress(FileNotFoundError):
-                    os.unlink(f"{process.home}/{os.fsdecode(name)}")
+                    os.unlink(f"{process.node_dir}/{os.fsdecode(name)}")
         self._fill()
         self._needs_rebuild = False
 
@@ -241,14 +241,14 @@ class NodeGroup(CommandFaults):
                 process.clock = clock
                 process.apply()
 
-    def _new_process(self, home: Path, address: Address | str, defaults: Config) -> NodeProcess:
-        """Configure a node with the directory `home`, without starting it. The user's directives win."""
+    def _new_process(self, node_dir: Path, address: Address | str, defaults: Config) -> NodeProcess:
+        """Configure a node with the directory `node_dir`, without starting it. The user's directives win."""
         listener: Config = (
             {"port": 0, "unixsocket": address} if isinstance(address, str) else {"port": address.port}
         )
         login = dict.fromkeys(("requirepass", "masterauth"), self._password) if self._password else {}
-        own = render({**_DEFAULTS, **defaults, **listener, **login, "logfile": home / LOG_FILE})
-        return NodeProcess(home, address, self._password, own | self._directives)
+        own = render({**_DEFAULTS, **defaults, **listener, **login, "logfile": node_dir / LOG_FILE})
+        return NodeProcess(node_dir, address, self._password, own | self._directives)
 
     @abstractmethod
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
@@ -263,7 +263,7 @@ class NodeGroup(CommandFaults):
         """Delete all keys."""
 
     @abstractmethod
-    def _load(self, contents: Contents) -> None:
+    def _load(self, contents: SnapshotContents) -> None:
         """Fill the empty nodes, which have their first roles."""
 
     def _replay_setup(self, process: NodeProcess, command: Command) -> None:
@@ -278,9 +278,9 @@ class NodeGroup(CommandFaults):
 # The pytest plugin needs these. They are functions so that they stay out of the public API.
 
 
-def start_while(group: NodeGroup, meanwhile: Callable[[], None]) -> None:
+def start_while(group: NodeGroup, while_starting: Callable[[], None]) -> None:
     """Start the group, and do other work while its processes load."""
-    group._start(meanwhile)
+    group._start(while_starting)
 
 
 def is_disturbed(group: NodeGroup) -> bool:
@@ -288,7 +288,7 @@ def is_disturbed(group: NodeGroup) -> bool:
     return group._has_faults or group._processes[0].clock.is_moved or has_fault_rule(group._processes[0])
 
 
-def adjust(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:
+def configure_for_test(group: NodeGroup, snapshot: Path | None, *, follow_clock: bool) -> bool:
     """Set a running group's snapshot and clock mode. Returns whether a reset must follow."""
     needs_reset = bool(snapshot or group._snapshot) or is_disturbed(group)
     group._snapshot = snapshot

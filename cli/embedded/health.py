@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from shoal.cli.embedded.clock import wait_until_ok
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.topology.views import NodeEntry, count_slots, own_line, parse_cluster_nodes
+from shoal.cli.topology.views import NodeEntry, count_slots, own_entry, parse_cluster_nodes
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -36,7 +36,7 @@ def wait_for_replicas(processes: Sequence[NodeProcess], timeout: float) -> None:
         return int(process.info("INFO", "replication")["master_repl_offset"])
 
     offsets = {process.id: offset(process) for process in processes}
-    goals = {each: offsets.get(own_line(read_view(each)).primary_id or "", 0) for each in processes}
+    goals = {each: offsets.get(own_entry(read_view(each)).primary_id or "", 0) for each in processes}
     wait_until_ok(lambda: ", ".join(f"{each} lags" for each in goals if offset(each) < goals[each]), timeout)
 
 
@@ -54,7 +54,7 @@ def _sides(processes: Sequence[NodeProcess]) -> Iterator[list[NodeProcess]]:
 def _problems(side: Sequence[NodeProcess]) -> Iterator[str]:
     """Yield the reasons why one side of a partition is not a healthy cluster."""
     views = {process: {entry.id: entry for entry in read_view(process)} for process in side}
-    own = {process: own_line(list(view.values())) for process, view in views.items()}
+    own = {process: own_entry(list(view.values())) for process, view in views.items()}
     if (missing := SLOT_COUNT - sum(count_slots(entry.ranges) for entry in own.values())) > 0:
         yield f"{missing} slots have no reachable primary"
     for viewer, view in views.items():

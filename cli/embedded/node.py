@@ -77,7 +77,7 @@ class Node:
 
     def log(self) -> str:
         """Return the node's log."""
-        return read_log(self._process.home)
+        return read_log(self._process.node_dir)
 
     def _reveal(self) -> NodeProcess:
         """Return the process, and note that clients may know its address. The pytest plugin checks that."""

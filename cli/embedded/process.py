@@ -12,7 +12,7 @@ from threading import RLock
 from typing import ClassVar
 from weakref import WeakSet
 
-from shoal.cli.embedded.clock import Clock, real_seconds, tell_time
+from shoal.cli.embedded.clock import Clock, real_seconds, serve_time
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.errors import CliError, ConnectionLostError
@@ -37,9 +37,9 @@ class NodeProcess:
     common_rules: ClassVar[list[Rule]] = []
 
     def __init__(
-        self, home: Path, address: Address | str, password: str | None, directives: Mapping[str, str]
+        self, node_dir: Path, address: Address | str, password: str | None, directives: Mapping[str, str]
     ) -> None:
-        self.home = home
+        self.node_dir = node_dir
         self.address = address
         self.password = password
         self.id = ""
@@ -59,7 +59,7 @@ class NodeProcess:
         self._directives = directives
         self._child: Child | None = None
         self._channel: ControlChannel | None = None
-        self._tells_time = False
+        self._serves_time = False
         self._requests: dict[str, object] = {}
         """One-off requests, which are sent with the next simulated state."""
         self._client: BlockingClient | None = None
@@ -104,16 +104,16 @@ class NodeProcess:
 
     def _prepare(self, node_ends: ExitStack) -> Launch:
         """Write the configuration file, and open a control channel with the simulated state."""
-        settings = self.home / SETTINGS_FILE
+        settings = self.node_dir / SETTINGS_FILE
         if not settings.exists():  # a restart keeps what CONFIG REWRITE saved
-            self.home.mkdir(exist_ok=True)
+            self.node_dir.mkdir(exist_ok=True)
             settings.write_text("".join(f"{name} {value}\n" for name, value in self._directives.items()))
         self.before_launch()
         self._channel = ControlChannel(self.clock._asdict())
         node_end = node_ends.enter_context(self._channel.node_end)
-        self._tells_time = False
-        self._send_conditions()
-        return Launch([str(settings)], self.home, node_end.fileno())
+        self._serves_time = False
+        self._send_state()
+        return Launch([str(settings)], self.node_dir, node_end.fileno())
 
     def wait_ready(self) -> None:
         """Wait until the node serves. There is no timeout, because it may have a large dataset to load."""
@@ -121,7 +121,7 @@ class NodeProcess:
             self._wait_applied(None)
         except OSError:
             self.kill()
-            raise Error("\n".join([f"{self} did not start:", *log_tail(self.home)])) from None
+            raise Error("\n".join([f"{self} did not start:", *log_tail(self.node_dir)])) from None
 
     def restart(self) -> None:
         self.crash()
@@ -135,7 +135,7 @@ class NodeProcess:
 
     def prepare_for_crash(self) -> None:
         """Let the node finish its event loop iteration, and save its `setup` if none is saved yet."""
-        path = self.home / "setup.json"
+        path = self.node_dir / "setup.json"
         with suppress(Error, FileNotFoundError):
             self.request(_END_OF_TURN_TIMEOUT, save_setup=str(path) if self.setup is None else "")
             self.setup = [list(map(bytes.fromhex, command)) for command in json.loads(path.read_text())]
@@ -143,7 +143,7 @@ class NodeProcess:
 
     def unpause_clients(self) -> None:
         """End a test's CLIENT PAUSE, which would block a reset. A paused node has left a marker file."""
-        if os.path.exists(note := f"{self.home}/clients-paused"):
+        if os.path.exists(note := f"{self.node_dir}/clients-paused"):
             os.unlink(note)
             self.request(unpause=True)
 
@@ -169,7 +169,7 @@ class NodeProcess:
             if real_seconds() - checked > REPLY_TIMEOUT:
                 checked = real_seconds()
                 if not is_saving(directory, REPLY_TIMEOUT):
-                    raise Error("\n".join([f"{self} did not save its data:", *log_tail(self.home)]))
+                    raise Error("\n".join([f"{self} did not save its data:", *log_tail(self.node_dir)]))
 
     # --- the control channel -----------------------------------------------------------------------
 
@@ -194,7 +194,7 @@ class NodeProcess:
             return
         try:
             with self._lock:
-                self._send_conditions()
+                self._send_state()
                 self._wait_applied(timeout)
         except OSError as problem:
             raise Error(f"{self} does not respond: {problem}") from problem
@@ -205,23 +205,23 @@ class NodeProcess:
         running = [process for process in list(NodeProcess.instances) if process.is_running]
         for process in running:
             with process._lock, suppress(OSError):
-                process._send_conditions()
+                process._send_state()
         for process in running:
             with process._lock, suppress(OSError):
                 process._wait_applied(REPLY_TIMEOUT)
 
-    def _send_conditions(self) -> None:
+    def _send_state(self) -> None:
         """Send the whole simulated state, without waiting: the clock, partitions, pause and rules."""
         assert self._channel is not None
-        if self.clock.follows and not self._tells_time:
-            self._tells_time = True
-            tell_time(self._channel.clock_socket.fileno())
+        if self.clock.follows and not self._serves_time:
+            self._serves_time = True
+            serve_time(self._channel.clock_socket.fileno())
         unreachable = {other.id: other.port for other in self.unreachable}
-        conditions = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
+        state = {"clock": self.clock._asdict(), "unreachable": unreachable, "paused": self.is_paused}
         common = self.common_rules if self in self.instances else []
         rules = [rule.message for rule in (*self.rules, *common)]
-        conditions |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.home.parent)}
-        self._channel.send(conditions | self._requests)
+        state |= {"rules": rules, "is_reset": self.are_rules_reset, "group": str(self.node_dir.parent)}
+        self._channel.send(state | self._requests)
 
     def _wait_applied(self, timeout: float | None) -> None:
         assert self._channel is not None
@@ -292,7 +292,7 @@ class NodeProcess:
         client = BlockingClient(
             Address(LOCAL_HOST, self.plain_port) if plain else self.address, timeout=timeout
         )
-        declare_own(self.home.parent, client.raw_socket())
+        declare_own(self.node_dir.parent, client.raw_socket())
         if self.password:
             client.send(("AUTH", self.password))
             client.receive()  # if the password was changed, the next command reports it

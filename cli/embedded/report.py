@@ -22,7 +22,7 @@ def describe_nodes(processes: Sequence[NodeProcess]) -> str:
     viewer = next((process for process in processes if process.is_responsive), None)
     lines = []
     for process in processes:
-        lines.append(f"{process}: {', '.join(_conditions(process))}")
+        lines.append(f"{process}: {', '.join(_simulated_state(process))}")
         if process.is_responsive:
             try:
                 with closing(process.connect(_TIMEOUT)) as client:
@@ -31,11 +31,11 @@ def describe_nodes(processes: Sequence[NodeProcess]) -> str:
                     lines += _slow_commands(client)
             except CliError as problem:
                 lines.append(f"  error: {problem}")
-        lines += (f"  log: {line}" for line in log_tail(process.home, _LOG_LINES))
+        lines += (f"  log: {line}" for line in log_tail(process.node_dir, _LOG_LINES))
     return "\n".join(map(escape, lines))
 
 
-def _conditions(process: NodeProcess) -> Iterator[str]:
+def _simulated_state(process: NodeProcess) -> Iterator[str]:
     if process.is_responsive:
         yield "running"
     elif process.is_running:

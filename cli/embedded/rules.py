@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 
-class Received(NamedTuple):
+class ReceivedCommand(NamedTuple):
     """A command as a node has recorded it. Bytes that are not UTF-8 are escaped as surrogates."""
 
     words: Sequence[str]
@@ -25,7 +25,7 @@ class Received(NamedTuple):
     is_queued: bool = False
     writes: bool = False
     """Whether it runs now, and may write or publish."""
-    queued: Sequence[Received] = ()
+    queued: Sequence[ReceivedCommand] = ()
     watched: Sequence[str] = ()
     volatile: Sequence[str] = ()
     persistent: Sequence[str] = ()
@@ -59,11 +59,11 @@ class Rule:
     def matches(self) -> int:
         return os.fstat(self._file.fileno()).st_size
 
-    def read(self) -> list[Received]:
+    def read(self) -> list[ReceivedCommand]:
         """The commands since the last call."""
         *lines, unfinished = self._file.read().split(b"\n")
         self._file.seek(-len(unfinished), os.SEEK_CUR)
-        return json.loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: Received(**fields))  # type: ignore[no-any-return]
+        return json.loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: ReceivedCommand(**fields))  # type: ignore[no-any-return]
 
     def close(self) -> None:
         self._file.close()

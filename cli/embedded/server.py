@@ -15,7 +15,7 @@ from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.embedded.snapshots import Contents, all_commands
+from shoal.cli.embedded.snapshots import SnapshotContents, all_commands
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
@@ -114,12 +114,12 @@ class Server(NodeGroup):
             return [self._new_process(root / "node", address, {"save": ""})]
         self._directory.mkdir(parents=True, exist_ok=True)
         process = self._new_process(root / "node", address, {"dir": self._directory})
-        process.before_launch = partial(self._update_files, self._directory, process.home)
+        process.before_launch = partial(self._update_files, self._directory, process.node_dir)
         return [process]
 
-    def _update_files(self, directory: Path, home: Path) -> None:
+    def _update_files(self, directory: Path, node_dir: Path) -> None:
         """Convert between snapshot and AOF if the node would otherwise load the outdated one."""
-        storage = Storage.from_values(directory, effective_values(home, ()))
+        storage = Storage.from_values(directory, effective_values(node_dir, ()))
         is_in_aof = storage.is_data_in_aof()
         if is_in_aof is False and storage.uses_aof:
             with self._converter(directory, appendonly="no", save='""') as converter:
@@ -143,7 +143,7 @@ class Server(NodeGroup):
     def _flush(self) -> None:
         self._process.call("FLUSHALL")
 
-    def _load(self, contents: Contents) -> None:
+    def _load(self, contents: SnapshotContents) -> None:
         self._process.call_many(all_commands(contents))
         _write_rdb(self._process)  # for `restart`
 
@@ -155,7 +155,7 @@ class Server(NodeGroup):
 class _Converter(Server):
     """Loads one data file and writes the other."""
 
-    def _update_files(self, directory: Path, home: Path) -> None:
+    def _update_files(self, directory: Path, node_dir: Path) -> None:
         """Convert nothing, because the directives already name the right file."""
 
 

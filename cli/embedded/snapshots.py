@@ -27,7 +27,7 @@ from shoal.cluster.slots import key_slot
 _READER: Config = {"bind": LOCAL_HOST, "save": "", "databases": 256, "logfile": LOG_FILE}
 
 
-class Contents(NamedTuple):
+class SnapshotContents(NamedTuple):
     functions: list[Command]
     """For every primary."""
     definitions: list[Command]
@@ -38,21 +38,21 @@ class Contents(NamedTuple):
     """A compaction rule whose keys are in two slots of database 0. No other database spans shards."""
 
 
-def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
+def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotContents:
     """Read a file, or a folder of `shoal backup`, through a temporary node. Raises Error."""
     with public_errors(), ExitStack() as cleanup:
         files = find_snapshots(source)
-        home = Path(cleanup.enter_context(TemporaryDirectory(prefix="shoal-")), "node")
-        home.mkdir()  # a node also has files beside its home
+        node_dir = Path(cleanup.enter_context(TemporaryDirectory(prefix="shoal-")), "node")
+        node_dir.mkdir()  # a node also has files beside its directory
         address = Address(LOCAL_HOST, reserve_port(cleanup))
         password = secrets.token_hex()
         own = render({**_READER, "port": address.port, "requirepass": password})
         own |= {name: directives[name] for name in ("load-commands", "databases") if name in directives}
-        reader = NodeProcess(home, address, password, own)
+        reader = NodeProcess(node_dir, address, password, own)
         NodeProcess.instances.discard(reader)  # its clients are not the application, so no rule applies
         reader.clock = Clock(set_ms=0)  # the clock of the target decides what has expired
         if len(files) == 1:
-            (home / "dump.rdb").symlink_to(files[0].path)
+            (node_dir / "dump.rdb").symlink_to(files[0].path)
         cleanup.callback(reader.kill)
         try:
             reader.restart()
@@ -62,7 +62,7 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> Contents:
             _merge(source, address, password)
         client = cleanup.enter_context(closing(reader.connect(None)))
         restore = ("FUNCTION", "RESTORE", client.call("FUNCTION", "DUMP").data, "REPLACE")
-        return Contents(
+        return SnapshotContents(
             [restore] if client.call("FUNCTION", "LIST").items else [],
             list(_definitions(client)),
             {db: dict(_keys(client, db)) for db in keys_by_database(reader.info("INFO", "keyspace"))},
@@ -123,7 +123,7 @@ def _keys(client: BlockingClient, db: int) -> Iterator[tuple[bytes, Command]]:
             yield key, ("RESTORE", key, max(expiry_ms, 0), payload, "ABSTTL", "REPLACE")
 
 
-def all_commands(contents: Contents) -> list[Command]:
+def all_commands(contents: SnapshotContents) -> list[Command]:
     """Return the commands that load all of a snapshot's contents through one connection."""
     commands = [*contents.functions, *contents.definitions]
     for db, keys in contents.keys.items():

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.baseline import Baseline, identity_of
 from shoal.cli.exploring.commands import SCRIPTS, action_of, all_keys, patterns_of, show, show_words
 from shoal.cli.exploring.runs import Step
@@ -134,7 +134,7 @@ def _slots(keys: Iterable[str]) -> set[int]:
     return {key_slot(key.encode("utf-8", "surrogateescape")) for key in keys}
 
 
-def _other_database(command: Received) -> str:
+def _other_database(command: ReceivedCommand) -> str:
     """Name the use of another database. A pooled connection sends SELECT once, so later commands count."""
     targets = (number for name, number in pairwise(command.words[3:]) if name.upper() == "DB")
     if command.name in ("MOVE", "SWAPDB") or (command.name == "COPY" and set(targets) - {"0"}):

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from hashlib import sha1
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 
 SCRIPTS = frozenset({"EVAL", "EVALSHA", "FCALL", "EVAL_RO", "EVALSHA_RO", "FCALL_RO"})
 
@@ -19,19 +19,19 @@ _TOKEN = re.compile(r"(?<![\w+-])(?=[\w+-]*[A-Z])(?=[\w+-]*[a-z])[\w+-]{16,}")
 """A long word in mixed case, such as random bytes in Base64."""
 
 
-def fingerprint(command: Received) -> tuple[object, ...]:
+def fingerprint(command: ReceivedCommand) -> tuple[object, ...]:
     """Return what is left of a command without its values, and without the numbers and IDs in its keys."""
     keys = command.words[1:2] if command.name == "PUBLISH" else command.keys
     queued = tuple(dict.fromkeys(map(fingerprint, command.queued)))
     return action_of(command), patterns_of(keys), queued
 
 
-def action_of(command: Received) -> str:
+def action_of(command: ReceivedCommand) -> str:
     """Return what a command does: its script, or its name with options such as NX."""
     return _script_of(command) or with_conditions(command)
 
 
-def all_keys(command: Received) -> list[str]:
+def all_keys(command: ReceivedCommand) -> list[str]:
     """Return a command's keys. For EXEC, they include those of its transaction."""
     return [key for each in (command, *command.queued) for key in each.keys]
 
@@ -45,17 +45,17 @@ def patterns_of(keys: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(set(map(pattern_of, keys))))
 
 
-def _script_of(command: Received) -> str:
+def _script_of(command: ReceivedCommand) -> str:
     if command.name in ("EVAL", "EVAL_RO"):  # many clients send the body once, and then its digest
         return sha1("".join(command.words[1:2]).encode("utf-8", "surrogateescape")).hexdigest()
     return "".join(command.words[1:2]) if command.name in SCRIPTS else ""
 
 
-def with_conditions(command: Received) -> str:
+def with_conditions(command: ReceivedCommand) -> str:
     return " ".join([command.name, *sorted(_CONDITIONS.intersection(map(str.upper, command.words[2:])))])
 
 
-def show(command: Received) -> str:
+def show(command: ReceivedCommand) -> str:
     """Format a command, or a whole transaction, as one short line."""
     if not command.queued:
         return show_words(command.words)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.commands import all_keys, pattern_of
 from shoal.cli.exploring.runs import Cause, Injection, Run, Step
 
@@ -80,7 +80,7 @@ def _is_resent(trial: Trial) -> bool:
     return False
 
 
-def _is_same(one: Received, other: Received) -> bool:
+def _is_same(one: ReceivedCommand, other: ReceivedCommand) -> bool:
     return one.words == other.words and one.queued == other.queued
 
 

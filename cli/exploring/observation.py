@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from shoal.cli.embedded.errors import Error
-from shoal.cli.embedded.faults import everywhere
+from shoal.cli.embedded.faults import on_all_nodes
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.exploring.runs import Injection, Observation
@@ -19,14 +19,14 @@ def observing(injection: Injection | None) -> Iterator[Observation]:
     """Give an observation that is complete when the block ends."""
     observation = Observation()
     with ExitStack() as files:
-        record = files.enter_context(closing(Rule(None, "record")))
+        recorder = files.enter_context(closing(Rule(None, "record")))
         faults = [] if injection is None else [files.enter_context(closing(_rule_for(injection)))]
         try:
-            with everywhere(record, *faults):
+            with on_all_nodes(recorder, *faults):
                 yield observation
         finally:
             paths = ["", *(fault.path for fault in faults)]
-            observation.commands = [each for each in record.read() if each.fault in paths]
+            observation.commands = [each for each in recorder.read() if each.fault in paths]
             if observation.commands:
                 observation.has_ttl = read_ttls()
                 observation.open_clients = open_clients()

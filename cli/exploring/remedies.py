@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.commands import SCRIPTS, with_conditions
 
 KEEP_UNTIL_DONE = "Move the element to another key (LMOVE), and delete it there when it is done."
@@ -25,7 +25,7 @@ _FOR_WATCH = "The retry read its own change. Store a request ID with the change,
 _FOR_OTHERS = "The retry found the work done, and got another reply. Accept that reply, or read the state."
 
 
-def remedy_for_retry(command: Received) -> str:
+def remedy_for_retry(command: ReceivedCommand) -> str:
     """Explain why running a command twice does harm, and what usually helps."""
     parts = (command, *command.queued)
     for pattern, advice in _BY_COMMAND.items():

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from functools import cached_property
 from typing import NamedTuple
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.commands import action_of, fingerprint
 
 LOST_REPLY = "lost-reply"
@@ -67,7 +67,7 @@ class CallSite(NamedTuple):
 class Step:
     """A command that a node has received, with its origin if that is known."""
 
-    command: Received
+    command: ReceivedCommand
     site: CallSite | None = None
     call: int | None = None
     """Equal for all commands that one call from the test into the application has sent."""
@@ -107,7 +107,7 @@ class Failure(NamedTuple):
 class Observation:
     """What the nodes have seen of a run."""
 
-    commands: list[Received] = field(default_factory=list)
+    commands: list[ReceivedCommand] = field(default_factory=list)
     """Without those that met a fault of the test's own."""
     has_ttl: dict[str, bool] = field(default_factory=dict)
     """For each key that exists at the end."""

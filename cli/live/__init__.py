@@ -1,4 +1,4 @@
-"""The live views. monitor.py turns each survey into an overview.py, which both views show.
+"""The live views. monitor.py turns each poll into an overview.py, which both views show.
 
 - Its parts come from node_rows.py, totals.py, workload.py, heat.py and moves.py.
 - `shoal dashboard`: web.py serves the files in page/, where main.js is the start.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.slots import open_routes
 from shoal.cli.live.overview import Move
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.wording import duration, slot_names
 from shoal.cluster.slot_sets import ranges_of
 
@@ -31,17 +31,17 @@ class Moves:
         self._slots: dict[str, int] = {}
         """By node id, as of the last round."""
 
-    def update(self, survey: ClusterPoll, now: float) -> list[Move]:
+    def update(self, poll: ClusterPoll, now: float) -> list[Move]:
         """Describe the running slot migrations, each with the progress of its reshard."""
-        routes = [(*ends, slots, "key by key") for ends, slots in open_routes(survey).items()]
-        for job in survey.migrations:
+        routes = [(*ends, slots, "key by key") for ends, slots in open_routes(poll).items()]
+        for job in poll.migrations:
             copied = f", {count(job.copied_keys, 'key')} copied" if job.copied_keys else ""
             routes.append((job.source, job.target, job.slots, job.state + copied))
         self._reshards = {
             ends: each for ends, each in self._reshards.items() if now - each.last_seen < _PAUSE_SECONDS
         }
         before = self._slots
-        self._slots = {member.id: member.slots for member in survey.owners}
+        self._slots = {member.id: member.slots for member in poll.owners}
         moves = []
         for source, target, slots, state in routes:
             owned = before.get(source, 0) | self._slots.get(source, 0)
@@ -50,5 +50,5 @@ class Moves:
             text = f"Moving {slot_names(slots)} from {source} to {target} ({state})"
             if done := (reshard.source_slots & self._slots.get(target, 0)).bit_count():
                 text += f". {count(done, 'slot')} done in {duration(max(now - reshard.began, 1))}"
-            moves.append(Move(ranges_of(slots), target, survey.with_names(text)))
+            moves.append(Move(ranges_of(slots), target, poll.with_addresses(text)))
         return moves

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from shoal.cli.diagnosis.reachability import has_exited
 from shoal.cli.live.workload import command_title
 from shoal.cli.observe.activity import Activity, percentile
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, microseconds, rate, size
 
 UNKNOWN = "unknown"
@@ -41,26 +41,26 @@ class Sample(NamedTuple):
     slowest_node: str
 
 
-def current_activities(survey: ClusterPoll) -> dict[Member, Activity]:
+def current_activities(poll: ClusterPoll) -> dict[Member, Activity]:
     return {
-        member: reading.activities[-1]
-        for member, reading in survey.live.items()
-        if reading.activities and not member.is_late
+        member: report.activities[-1]
+        for member, report in poll.live.items()
+        if report.activities and not member.is_late
     }
 
 
-def take_sample(survey: ClusterPoll, now: float) -> Sample:
-    active = current_activities(survey)
+def take_sample(poll: ClusterPoll, now: float) -> Sample:
+    active = current_activities(poll)
     everywhere = active.values()
-    primaries = [active[each] for each in survey.primaries if each in active]
+    primaries = [active[each] for each in poll.primaries if each in active]
     hits, misses = (
         sum(each.rate(name) for each in everywhere) for name in ("keyspace_hits", "keyspace_misses")
     )
     latencies = Counter({str(member): percentile([each], 1) or 0 for member, each in active.items()})
-    known = {member: reading for member, reading in survey.live.items() if reading.has_info}
+    known = {member: report for member, report in poll.live.items() if report.has_info}
     return Sample(
         time=round(now, 3),
-        is_partial=any(each not in (active or survey.live) for each in survey.primaries),
+        is_partial=any(each not in (active or poll.live) for each in poll.primaries),
         commands=_total(each.command_rate for each in primaries),
         latency_us=percentile(everywhere, 0.99),
         slowest_us=percentile(everywhere, 1),
@@ -69,7 +69,7 @@ def take_sample(survey: ClusterPoll, now: float) -> Sample:
         evictions=_total(each.rate("evicted_keys") for each in primaries),
         expiries=_total(each.rate("expired_keys") for each in primaries),
         memory=_total(each.number("used_memory") for each in known.values()),
-        keys=_total(known[each].node.keys for each in survey.primaries if each in known),
+        keys=_total(known[each].node.keys for each in poll.primaries if each in known),
         clients=_total(each.clients for each in known.values()),
         costliest_command=command_title(_greatest(each.counts.microseconds for each in primaries)),
         commonest_error=_greatest(each.counts.errors for each in everywhere),
@@ -89,13 +89,13 @@ def _greatest(counters: Iterable[Counter[str]]) -> str:
     return max(+total, key=total.__getitem__, default="")
 
 
-def totals_of(survey: ClusterPoll, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
+def totals_of(poll: ClusterPoll, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
     """The totals as text, and what each of the partial ones leaves out."""
-    active = current_activities(survey)
-    primaries = survey.primaries
-    known = {member for member, reading in survey.live.items() if reading.has_info}
-    running = [each for each in survey.members.values() if not has_exited(survey, each)]
-    totals = {"Nodes up": f"{len(survey.live)} of {len(survey.members)}"}
+    active = current_activities(poll)
+    primaries = poll.primaries
+    known = {member for member, report in poll.live.items() if report.has_info}
+    running = [each for each in poll.members.values() if not has_exited(poll, each)]
+    totals = {"Nodes up": f"{len(poll.live)} of {len(poll.members)}"}
     gaps = {}
     for name, value, text, wanted, counted in (
         ("Commands/s", sample.commands, rate, primaries, active),

@@ -8,14 +8,14 @@ from heapq import nlargest
 
 from shoal.cli.console.output import escape
 from shoal.cli.live.overview import CommandRow, ErrorRow, SlowRow
-from shoal.cli.observe.survey import ClusterPoll, Member
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing
 
 ROWS_SHOWN = 8
 SLOW_COMMANDS_KEPT = 100
 
 
-def command_rows(survey: ClusterPoll) -> list[CommandRow]:
+def command_rows(poll: ClusterPoll) -> list[CommandRow]:
     """The commands that took the most time on the primaries in the last rounds.
 
     The commands for polling are left out. The tool subtracts its own calls, but not those of a second
@@ -24,13 +24,13 @@ def command_rows(survey: ClusterPoll) -> list[CommandRow]:
     calls: Counter[str] = Counter()
     times: Counter[str] = Counter()
     rates: defaultdict[str, float] = defaultdict(float)
-    for member in survey.primaries:
-        if (reading := member.reading) is None:
+    for member in poll.primaries:
+        if (report := member.report) is None:
             continue
-        seconds = sum(each.seconds for each in reading.activities)
-        for activity in reading.activities:
+        seconds = sum(each.seconds for each in report.activities)
+        for activity in report.activities:
             for name, count in activity.counts.calls.items():
-                if name not in reading.polling_commands:
+                if name not in report.polling_commands:
                     times[name] += activity.counts.microseconds[name]
                     calls[name] += count
                     rates[name] += count / seconds
@@ -44,10 +44,10 @@ def command_title(name: str) -> str:
     return escape(name.upper().replace("|", " "))
 
 
-def error_rows(survey: ClusterPoll) -> list[ErrorRow]:
+def error_rows(poll: ClusterPoll) -> list[ErrorRow]:
     by_code: defaultdict[str, Counter[Member]] = defaultdict(Counter)
-    for member, reading in survey.live.items():
-        for activity in reading.activities:
+    for member, report in poll.live.items():
+        for activity in report.activities:
             for code, count in activity.counts.errors.items():
                 by_code[code][member] += count
     rows = (
@@ -63,10 +63,10 @@ class MergedSlowLog:
     def __init__(self) -> None:
         self._rows: dict[tuple[int, str, int], SlowRow] = {}
 
-    def update(self, survey: ClusterPoll) -> list[SlowRow]:
+    def update(self, poll: ClusterPoll) -> list[SlowRow]:
         oldest = min(self._rows) if len(self._rows) == SLOW_COMMANDS_KEPT else ()
-        for member, reading in survey.live.items():
-            for each in reading.slow_commands or ():
+        for member, report in poll.live.items():
+            for each in report.slow_commands or ():
                 if (key := (each.time, member.id, each.id)) > oldest and key not in self._rows:
                     command = escape(each.command)
                     client = escape(each.client)
@@ -75,13 +75,13 @@ class MergedSlowLog:
         return list(self._rows.values())
 
 
-def slow_note(survey: ClusterPoll) -> str:
-    lacking = [member for member, reading in survey.live.items() if reading.slow_commands is None]
+def slow_note(poll: ClusterPoll) -> str:
+    lacking = [member for member, report in poll.live.items() if report.slow_commands is None]
     return missing_data(lacking, "SLOWLOG GET", "This needs SLOWLOG GET.")
 
 
-def latency_note(survey: ClusterPoll) -> str:
-    lacking = [member for member, reading in survey.live.items() if reading.counts.durations is None]
+def latency_note(poll: ClusterPoll) -> str:
+    lacking = [member for member, report in poll.live.items() if report.counts.durations is None]
     return missing_data(
         lacking, "LATENCY HISTOGRAM", "This needs latency-tracking, on Shoal, Valkey or Redis 7."
     )
@@ -91,6 +91,6 @@ def missing_data(lacking: Sequence[Member], command: str, remedy: str) -> str:
     """Say why these nodes do not answer a command. `remedy` is for causes other than the user's rights."""
     if not lacking:
         return ""
-    if any(member.reading and command in member.reading.forbidden for member in lacking):
+    if any(member.report and command in member.report.forbidden for member in lacking):
         remedy = f"The user may not run {command}."
     return f"No data from {lacking[0] if len(lacking) == 1 else f'{len(lacking)} nodes'}. {remedy}"

@@ -14,7 +14,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local import plug_ins
 from shoal.cli.local.certificates import FOLDER
 from shoal.cli.local.directives import NODE_TIMEOUT, are_same, effective_values, merge, require_names
-from shoal.cli.local.folders import require_own, require_unused
+from shoal.cli.local.folders import require_own_folders, require_unused
 from shoal.cli.local.input_files import choose_include_folder, with_absolute_files
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.nodes import ServerCommand
@@ -63,13 +63,13 @@ class UpRequest:
     def default_port(self) -> int:
         return DEFAULT_PORT if self.standalone else FIRST_PORT
 
-    def shape(self, recorded: LocalCluster | None) -> tuple[int, int]:
+    def shape(self, saved: LocalCluster | None) -> tuple[int, int]:
         """The number of primaries, and of the replicas of each."""
         if self.standalone:
             return 1, 0
-        if recorded is not None:
-            primaries = recorded.primaries
-            replicas = recorded.replicas
+        if saved is not None:
+            primaries = saved.primaries
+            replicas = saved.replicas
         else:
             primaries = DEFAULT_PRIMARIES
             replicas = REPLICAS_WITH_SPARE if self.durable or self.single_shard else DEFAULT_REPLICAS
@@ -86,8 +86,8 @@ def choose_port(request: UpRequest, directory: str | None) -> int:
     """Choose the first node's port. 0 asks for free ports, but an existing cluster keeps its own."""
     if request.port:
         return request.port
-    if directory and (recorded := load_state(Path(directory))):
-        return recorded.ports[0]
+    if directory and (saved := load_state(Path(directory))):
+        return saved.ports[0]
     if request.port is None:
         return request.default_port
     primaries, replicas = request.shape(None)
@@ -99,8 +99,8 @@ def choose_port(request: UpRequest, directory: str | None) -> int:
 
 def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalCluster:
     """Return the cluster recorded in `directory`, or a new one. Raises CliError if the request differs."""
-    recorded = load_state(directory)
-    primaries, replicas = request.shape(recorded)
+    saved = load_state(directory)
+    primaries, replicas = request.shape(saved)
     nodes = primaries * (replicas + 1)
     if nodes > BUS_PORT_OFFSET:  # client ports would run into the bus ports
         raise CliError(f"there are no ports for {nodes} nodes; ask for fewer --primaries or --replicas")
@@ -112,10 +112,10 @@ def choose_cluster(request: UpRequest, directory: Path, port: int) -> LocalClust
         tls=request.tls,
         standalone=request.standalone,
     )
-    if recorded is not None:
-        _require_match(request, wanted, recorded)
-        require_own(directory, recorded)
-        return _with_plain_port(request, recorded)
+    if saved is not None:
+        _require_match(request, wanted, saved)
+        require_own_folders(directory, saved)
+        return _with_plain_port(request, saved)
     require_unused(directory, wanted.ports)
     if request.tls and (directory / FOLDER).exists():  # `shoal down --delete` would take it for its own
         raise CliError(f"{directory / FOLDER} already exists; move it away, or choose another --dir")
@@ -141,27 +141,27 @@ def _with_plain_port(request: UpRequest, cluster: LocalCluster) -> LocalCluster:
     return replace(cluster, plain_port=first)
 
 
-def _require_match(request: UpRequest, wanted: LocalCluster, recorded: LocalCluster) -> None:
+def _require_match(request: UpRequest, wanted: LocalCluster, saved: LocalCluster) -> None:
     """Raise CliError if the request contradicts the server that the folder already holds."""
-    holds = f"{recorded.directory} holds"
-    address = recorded.addresses[0]
-    anew = advice_for_new(Path(recorded.directory))
+    holds = f"{saved.directory} holds"
+    address = saved.addresses[0]
+    anew = advice_for_new(Path(saved.directory))
     needs_cluster = (
         request.single_shard or request.durable or request.plain or request.node_timeout is not None
     )
-    if recorded.standalone and (needs_cluster or not recorded.same_shape(wanted)):
+    if saved.standalone and (needs_cluster or not saved.same_shape(wanted)):
         raise CliError(f"{holds} a standalone server at {address}; {anew}")
-    if request.standalone and not recorded.standalone:
+    if request.standalone and not saved.standalone:
         raise CliError(f"{holds} a cluster, not a standalone server; {anew}")
-    if not recorded.same_shape(wanted):
-        shape = f"{count(recorded.primaries, 'primary')} with {count(recorded.replicas, 'replica')} each"
+    if not saved.same_shape(wanted):
+        shape = f"{count(saved.primaries, 'primary')} with {count(saved.replicas, 'replica')} each"
         raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {anew}")
-    if wanted.ports[0] != recorded.ports[0]:
-        _require_movable(recorded)
-    if request.tls and not recorded.tls:
-        raise CliError(f"{holds} a {recorded.kind} without TLS; {anew}")
-    if request.plain and recorded.formed and not recorded.plain_port:
-        _require_convertible(request, recorded)
+    if wanted.ports[0] != saved.ports[0]:
+        _require_movable(saved)
+    if request.tls and not saved.tls:
+        raise CliError(f"{holds} a {saved.kind} without TLS; {anew}")
+    if request.plain and saved.formed and not saved.plain_port:
+        _require_convertible(request, saved)
 
 
 def _require_movable(cluster: LocalCluster) -> None:
@@ -190,9 +190,9 @@ def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:
             "the cluster is running without --plain; "
             f"to convert it with its keys, first run shoal down --dir {shlex.quote(cluster.directory)}"
         )
-    if outsiders := read_membership(directory, cluster).outsiders:
+    if unmanaged := read_membership(directory, cluster).unmanaged:
         raise CliError(
-            f"--plain cannot convert node {next(iter(outsiders))}, which shoal up did not start; "
+            f"--plain cannot convert node {next(iter(unmanaged))}, which shoal up did not start; "
             "first remove it with shoal del-node"
         )
     program = find_server(request.server)

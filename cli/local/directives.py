@@ -86,5 +86,5 @@ def effective_values(node_dir: Path, directives: Sequence[str], include_folder: 
     return values | given_values(node_dir, directives, include_folder)
 
 
-def _last_arguments(reading: ConfigReader) -> dict[str, str]:
-    return {name: arguments[-1] for name, arguments in reading.values.items()}
+def _last_arguments(reader: ConfigReader) -> dict[str, str]:
+    return {name: arguments[-1] for name, arguments in reader.values.items()}

@@ -29,7 +29,7 @@ def require_unused(directory: Path, ports: Iterable[int]) -> None:
             )
 
 
-def require_own(directory: Path, cluster: LocalCluster) -> None:
+def require_own_folders(directory: Path, cluster: LocalCluster) -> None:
     """Raise CliError if the nodes' folders may hold another program's files.
 
     Earlier releases wrote cluster.json for any folder, even if the start then failed.

@@ -37,7 +37,7 @@ def family_of(host: str) -> socket.AddressFamily:
 
 
 @dataclass(frozen=True, slots=True)
-class Exposure:
+class RemoteAccess:
     """The user's settings that decide whether and where other machines reach the nodes."""
 
     announced: str
@@ -47,7 +47,7 @@ class Exposure:
     @classmethod
     def of(
         cls, cluster: LocalCluster, node_dir: Path, directives: Sequence[str], folder: str, login: Credentials
-    ) -> Exposure:
+    ) -> RemoteAccess:
         """Read `cluster-announce-ip`, the password and protected mode as the node in `node_dir` gets them."""
         values = effective_values(node_dir, directives, folder)
         if values.get(ANNOUNCE) == cluster.host:  # CONFIG REWRITE may have saved the tool's own
@@ -57,7 +57,7 @@ class Exposure:
         return cls(values.get(ANNOUNCE, ""), bool(has_password or is_off))
 
 
-def choose_host(cluster: LocalCluster, asked: str | None, exposure: Exposure) -> LocalCluster:
+def choose_host(cluster: LocalCluster, asked: str | None, access: RemoteAccess) -> LocalCluster:
     """Return `cluster` at the address of its next start.
 
     No client can be sent to a wildcard, so the nodes of a cluster then get an address of this machine. They
@@ -69,8 +69,8 @@ def choose_host(cluster: LocalCluster, asked: str | None, exposure: Exposure) ->
     if not is_wildcard(listens):
         return replace(cluster, host=listens, bind="")
     host = ""
-    if exposure.is_open and not cluster.standalone:
-        given = exposure.announced
+    if access.is_open and not cluster.standalone:
+        given = access.announced
         host = _first_reachable(listens, [given]) if given else _external_address(listens, cluster.host)
     return replace(cluster, host=host or ("::1" if ":" in listens else LOCAL_HOST), bind=listens)
 
@@ -143,7 +143,7 @@ def replace_file(path: Path, data: bytes) -> None:
     temporary.replace(path)
 
 
-def locked_out(cluster: LocalCluster) -> CliError:
+def protected_mode_error(cluster: LocalCluster) -> CliError:
     """Build the error for nodes whose protected mode answers the tool with DENIED."""
     return CliError(
         f"without a password, protected mode refuses every client of {cluster.host}; "
@@ -156,12 +156,12 @@ def _how_to_open(cluster: LocalCluster) -> str:
     return f"start with -a PASSWORD{lasting}, or on a trusted network with -- --protected-mode no"
 
 
-def explain_wildcard(cluster: LocalCluster, exposure: Exposure, printer: Printer) -> None:
+def explain_wildcard(cluster: LocalCluster, access: RemoteAccess, printer: Printer) -> None:
     """Say whether and how other machines reach nodes that listen on all addresses."""
     if not is_wildcard(cluster.listens_on):
         return
-    announced = exposure.announced
-    if not exposure.is_open:
+    announced = access.announced
+    if not access.is_open:
         printer.warning(
             "While the default user has no password, protected mode refuses other machines"
             f"{'' if cluster.standalone or announced else ', and the nodes announce a loopback address'}. "

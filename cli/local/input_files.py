@@ -62,29 +62,31 @@ def _includes(directives: Sequence[str]) -> list[list[str]]:
     return [arguments for name, arguments in lines_of(directives) if name == "include"]
 
 
-def with_pinned_location(directives: Sequence[str], folder: str, place: Mapping[str, str]) -> list[str]:
-    """Add overrides, so that included files cannot change the node's ports and paths in `place`.
+def with_pinned_location(directives: Sequence[str], folder: str, location: Mapping[str, str]) -> list[str]:
+    """Add overrides, so that included files cannot change the node's ports and paths in `location`.
 
     A relative name in such a file starts from `folder`, as it would for a server that was started there.
     """
     if not folder:
         return [*directives]
     reader = ConfigReader(Path(folder)).read(lines_of(directives))
-    pinned = {"pidfile": "", "cluster-enabled": "no", **place}
-    last = {name: [value] for name, value in pinned.items()}
-    binds_our_host = any(host == place["bind"] or _is_any(host, place["bind"]) for host in _bound(reader))
+    pinned = {"pidfile": "", "cluster-enabled": "no", **location}
+    overrides = {name: [value] for name, value in pinned.items()}
+    binds_our_host = any(
+        host == location["bind"] or _is_any(host, location["bind"]) for host in _bound(reader)
+    )
     if binds_our_host:
-        del last["bind"]
+        del overrides["bind"]
     # What the user gives on the command line still wins.
-    last |= {name: arguments for name, arguments in lines_of(directives) if name in last}
+    overrides |= {name: arguments for name, arguments in lines_of(directives) if name in overrides}
     for name in _READ_BY_NODES:
         file = reader.included.get(name, [""])
         is_from_included_file = bool(file[0]) and file == reader.values[name]
-        if is_from_included_file and name not in place:
-            last[name] = [str(reader.folder / file[0])]
-    last["dir"] = [str(Path(place["dir"], *last["dir"]))]
+        if is_from_included_file and name not in location:
+            overrides[name] = [str(reader.folder / file[0])]
+    overrides["dir"] = [str(Path(location["dir"], *overrides["dir"]))]
     words = ["--dir", folder, *directives] if Path(folder).is_dir() else [*directives]
-    return words + [word for name, arguments in last.items() for word in (f"--{name}", *arguments)]
+    return words + [word for name, arguments in overrides.items() for word in (f"--{name}", *arguments)]
 
 
 def _bound(reader: ConfigReader) -> list[str]:

@@ -101,17 +101,17 @@ def take_inventory() -> Inventory:
         except CliError as problem:
             found.unreadable[folder] = problem
 
-    recorded = {process for server in found.servers for process in server.cluster.processes}
+    saved = {process for server in found.servers for process in server.cluster.processes}
     present = {_real(server.directory) for server in found.servers}
     unreadable = set(map(_real, found.unreadable))
     for path, entry in index.items():
         folder = Path(entry.directory)
         if _real(folder) in unreadable:
             continue
-        if set(entry.alive) - recorded:
-            lost = entry.with_processes(dict.fromkeys(_ports_of(entry, recorded), NO_PROCESS))
+        if set(entry.alive) - saved:
+            lost = entry.with_processes(dict.fromkeys(_ports_of(entry, saved), NO_PROCESS))
             found.servers.append(LocalServer(lost, folder, is_lost=True))
-            recorded.update(entry.processes)
+            saved.update(entry.processes)
         elif not entry.alive and _real(folder) not in present:
             with suppress(OSError):
                 path.unlink()

@@ -24,7 +24,7 @@ class Membership:
     ports: tuple[int, ...]
     """The tool's own nodes, except those that were removed from the cluster."""
     ids: Mapping[int, str]
-    outsiders: Mapping[Address, NodeEntry]
+    unmanaged: Mapping[Address, NodeEntry]
     """The members that the tool did not start."""
 
 
@@ -32,14 +32,14 @@ def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
     """Derive the cluster's members from the nodes.conf files of the local nodes."""
     views = {port: _read_view(node_directory(directory, port), cluster.directives) for port in cluster.ports}
     views = {port: view for port, view in views.items() if view and cluster.formed}
-    own = {port: next(line for line in view if line.is_myself) for port, view in views.items()}
-    known = {port: {line.id for line in view} for port, view in views.items()}
+    own = {port: next(entry for entry in view if entry.is_myself) for port, view in views.items()}
+    known = {port: {entry.id for entry in view} for port, view in views.items()}
     joined = [port for port in views if len(known[port]) > 1 or own[port].ranges]
 
     def is_removed(port: int) -> bool:
         """Whether the node never joined, was reset, or was forgotten by its peers while it was down."""
         if port not in views:
-            return bool(joined) and all(line.port != port for view in views.values() for line in view)
+            return bool(joined) and all(entry.port != port for view in views.values() for entry in view)
         if port not in joined:
             return bool(joined)
         peers = [other for other in joined if other != port and own[other].id in known[port]]
@@ -47,15 +47,15 @@ def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
 
     ports = tuple(port for port in cluster.ports if not is_removed(port))
     addresses = {Address(cluster.host, port) for port in ports}
-    ids = {port: line.id for port, line in own.items()}
-    outsiders = {
-        address: line
+    ids = {port: entry.id for port, entry in own.items()}
+    unmanaged = {
+        address: entry
         for port in ports
-        for line in views.get(port, ())
-        if line.is_addressable and line.id not in ids.values()
-        if (address := Address(line.host or cluster.host, line.port)) not in addresses
+        for entry in views.get(port, ())
+        if entry.is_addressable and entry.id not in ids.values()
+        if (address := Address(entry.host or cluster.host, entry.port)) not in addresses
     }
-    return Membership(ports, ids, outsiders)
+    return Membership(ports, ids, unmanaged)
 
 
 def seed_addresses(cluster: LocalCluster) -> list[Address]:
@@ -73,10 +73,10 @@ def seed_addresses(cluster: LocalCluster) -> list[Address]:
 def claimants_of(slot: int, directory: Path, cluster: LocalCluster) -> list[int]:
     """The members whose files claim a slot: its primary, and then those that missed their replacement."""
     epochs = {
-        port: line.config_epoch
+        port: entry.config_epoch
         for port in read_membership(directory, cluster).ports
-        for line in _read_view(node_directory(directory, port), cluster.directives)
-        if line.is_myself and line.slot_bits >> slot & 1
+        for entry in _read_view(node_directory(directory, port), cluster.directives)
+        if entry.is_myself and entry.slot_bits >> slot & 1
     }
     return sorted(epochs, key=epochs.__getitem__, reverse=True)
 

@@ -31,7 +31,7 @@ from shoal.cli.local.state import (
     require_state,
     writing_to,
 )
-from shoal.cli.local.storage import Storage, plan_switch, start_directives
+from shoal.cli.local.storage import Storage, plan_aof_switch, start_directives
 from shoal.cli.local.unsaved import explain_unsaved, find_unsaved, is_any_node_saving
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 from shoal.cli.supervisor.processes import Child, Launch, spawn
@@ -64,7 +64,7 @@ class LocalNodes:
         self._directory = directory
         self._command = command
         self._children: dict[int, Child] = {}
-        self.switches: dict[int, Storage] = {}
+        self.aof_switches: dict[int, Storage] = {}
         """The nodes that started with other persistence than they should have (see storage.py)."""
 
     def start(self, ports: Sequence[int]) -> dict[int, ProcessIdentity]:
@@ -99,23 +99,23 @@ class LocalNodes:
             _convert_to_plain(node_dir)
         values = effective_values(node_dir, self._command.directives, self._command.include_folder)
         old = Storage.of(node_dir, self._cluster.directives, self._cluster.include_folder)
-        if self._cluster.formed and (wanted := plan_switch(old, Storage.from_values(node_dir, values))):
-            self.switches[port] = wanted
-        place = {
+        if self._cluster.formed and (wanted := plan_aof_switch(old, Storage.from_values(node_dir, values))):
+            self.aof_switches[port] = wanted
+        location = {
             "port": str(port),
             "bind": self._cluster.listens_on,
             "dir": str(node_dir),
             "logfile": str(node_dir / LOG_FILE),
         }
         if not self._cluster.standalone:
-            place |= {"cluster-enabled": "yes", "cluster-config-file": CONFIG_FILE}
+            location |= {"cluster-enabled": "yes", "cluster-config-file": CONFIG_FILE}
         if self._cluster.tls:
             create_certificates(self._directory, self._cluster.host)
-            place |= node_directives(self._directory, port)
-        place |= announcement(self._cluster, values)
-        directives = [word for name, value in place.items() for word in (f"--{name}", value)]
-        directives += with_pinned_location(self._command.directives, self._command.include_folder, place)
-        directives += start_directives(self.switches.get(port))
+            location |= node_directives(self._directory, port)
+        location |= announcement(self._cluster, values)
+        directives = [word for name, value in location.items() for word in (f"--{name}", value)]
+        directives += with_pinned_location(self._command.directives, self._command.include_folder, location)
+        directives += start_directives(self.aof_switches.get(port))
         directives += ["--daemonize", "no"]  # otherwise the tool would lose the process
         for directive in EXTRA_PORTS:
             if extra := extra_port(directive, self._cluster, self._command.directives, port):
@@ -147,7 +147,7 @@ class LocalNodes:
     async def until_all_exited(self, report: Callable[[int, int], None]) -> None:
         """Wait for all nodes to exit, calling `report` with the port and status of each."""
         reported: set[int] = set()
-        while len(reported) < len(self._children) or self._recorded():
+        while len(reported) < len(self._children) or self._saved_processes():
             for port, status in self.exited().items():
                 if port not in reported:
                     reported.add(port)
@@ -159,16 +159,16 @@ class LocalNodes:
         running = [child for child in self._children.values() if child.poll() is None]
         own = {identify(child.pid) for child in running}
         with trio.CancelScope(shield=True):
-            await stop_processes(self._directory, list(own.union(self._recorded())))
+            await stop_processes(self._directory, list(own.union(self._saved_processes())))
         for child in running:
             child.wait()
 
-    def _recorded(self) -> list[ProcessIdentity]:
+    def _saved_processes(self) -> list[ProcessIdentity]:
         """The running nodes in cluster.json, unless a later `shoal up` has started them."""
         with locked(self._directory), suppress(CliError):
-            recorded = require_state(self._directory)
-            if recorded.run_id == self._cluster.run_id:
-                return recorded.alive
+            saved = require_state(self._directory)
+            if saved.run_id == self._cluster.run_id:
+                return saved.alive
         return []
 
 

@@ -75,8 +75,8 @@ def plain_directive(cluster: LocalCluster) -> str:
 
 def extra_port(directive: str, cluster: LocalCluster, directives: Sequence[str], port: int) -> int | None:
     """Return a node's port for one of `EXTRA_PORTS`: the first node's, plus the offset of this node."""
-    recorded = cluster.plain_port if directive == plain_directive(cluster) else 0
-    first = values_of(directives).get(directive, str(recorded))
+    saved = cluster.plain_port if directive == plain_directive(cluster) else 0
+    first = values_of(directives).get(directive, str(saved))
     if not (first.isdecimal() and len(first) <= 5 and int(first)):
         return None  # the node refuses an invalid value
     return int(first) + port - cluster.ports[0]

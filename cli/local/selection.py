@@ -189,7 +189,7 @@ def _is_default_address_meant(own: Sequence[LocalServer]) -> bool:
 
 def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None) -> list[LocalServer]:
     """The server that is recorded there, or one whose nodes were started there before it was removed."""
-    recorded = [LocalServer(cluster, directory)] if (cluster := load_state(directory)) else []
+    saved = [LocalServer(cluster, directory)] if (cluster := load_state(directory)) else []
     moved = [
         server
         for server in servers
@@ -197,8 +197,8 @@ def _in_folder(servers: Sequence[LocalServer], directory: Path, port: int | None
         if server.is_lost or not is_same_folder(server.directory, directory)
     ]
     if port is None:
-        return recorded or moved
-    return _with_port([*recorded, *moved], port) or recorded
+        return saved or moved
+    return _with_port([*saved, *moved], port) or saved
 
 
 def _with_port(servers: Sequence[LocalServer], port: int) -> list[LocalServer]:

@@ -11,7 +11,7 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.descriptions import read_info
-from shoal.cli.local.hosts import locked_out
+from shoal.cli.local.hosts import protected_mode_error
 from shoal.cli.local.membership import Membership
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
@@ -33,7 +33,7 @@ async def when_ready(
     cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
 ) -> AsyncIterator[Links]:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
-    has_all_slots = await _check_outsiders(members, credentials, printer)
+    has_all_slots = await _check_unmanaged(members, credentials, printer)
     addresses = [Address(cluster.host, port) for port in members.ports]
     links: dict[Address, Client] = {}
     progress = Progress(printer)
@@ -95,20 +95,20 @@ async def _until_stalled(
                 progress.restart_timeouts()
 
 
-async def _check_outsiders(members: Membership, credentials: Credentials, printer: Printer) -> bool:
+async def _check_unmanaged(members: Membership, credentials: Credentials, printer: Printer) -> bool:
     """Name the absent members that this tool cannot start. Returns False if one of them owns slots."""
     has_all_slots = True
-    for address, line in members.outsiders.items():
+    for address, entry in members.unmanaged.items():
         with suppress(CliError):
             async with connected(address, credentials) as link:
-                if (await read_node(link)).id == line.id:
+                if (await read_node(link)).id == entry.id:
                     continue
         absent = f"Node {address} does not answer, and shoal up did not make it"
-        if line.ranges:
+        if entry.ranges:
             printer.error(f"{absent}. It owns slots, so the cluster is not ready until you start it.")
             has_all_slots = False
         else:
-            printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {line.id}")
+            printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {entry.id}")
     return has_all_slots
 
 
@@ -123,7 +123,7 @@ async def _connect(
             await pause_between_polls(len(cluster.addresses))
         except ReplyError as error:
             if error.code == "DENIED":
-                raise locked_out(cluster) from error
+                raise protected_mode_error(cluster) from error
             raise
 
 
@@ -134,7 +134,7 @@ async def _form(links: Links, cluster: LocalCluster, progress: Progress) -> None
         if node.keys:
             raise CliError(f"node {node.address} has keys of another cluster; choose another --dir or --port")
     for node in nodes:
-        if len(node.view) > 1 or node.line.ranges or node.line.config_epoch:
+        if len(node.view) > 1 or node.entry.ranges or node.entry.config_epoch:
             await links[node.address].call("CLUSTER", "RESET", "HARD")
     await require_empty(list(links.values()))
     await form_cluster(links, plan_cluster(cluster.addresses, cluster.replicas), progress)

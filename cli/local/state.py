@@ -105,7 +105,7 @@ def default_directory(port: int) -> Path:
         for default in (FIRST_PORT, DEFAULT_PORT):
             folder = own.with_name(str(default))
             with suppress(OSError, ValueError):
-                if read_json(folder / STATE_FILE, _parse_record).ports[0] == port:
+                if read_json(folder / STATE_FILE, _parse_state).ports[0] == port:
                     return folder
     return own
 
@@ -125,7 +125,7 @@ def load_state(directory: Path) -> LocalCluster | None:
     """The recorded cluster, or None if there is none. Raises CliError if cluster.json cannot be read."""
     path = directory / STATE_FILE
     try:
-        cluster = read_json(path, _parse_record)
+        cluster = read_json(path, _parse_state)
         started_ns = cluster.started_ns or path.stat().st_mtime_ns
     except FileNotFoundError:
         return None
@@ -137,7 +137,7 @@ def load_state(directory: Path) -> LocalCluster | None:
     return replace(cluster, directory=str(directory), processes=processes, started_ns=started_ns)
 
 
-def _parse_record(fields: Any) -> LocalCluster:
+def _parse_state(fields: Any) -> LocalCluster:
     if not fields["ports"]:
         raise ValueError("it has no ports")
     return LocalCluster(
@@ -174,7 +174,7 @@ def _is_copy(path: Path, cluster: LocalCluster) -> bool:
             return not in_use.samefile(path.parent)
         original = Path(cluster.directory, STATE_FILE)
         if cluster.directory and not original.parent.samefile(path.parent):
-            return read_json(original, _parse_record).run_id == cluster.run_id
+            return read_json(original, _parse_state).run_id == cluster.run_id
     return False
 
 
@@ -186,7 +186,7 @@ def folder_in_use(cluster: LocalCluster) -> Path | None:
     for process in filter(ProcessIdentity.is_alive, cluster.processes):
         with suppress(OSError, ValueError):
             folder = process.working_directory().parent
-            if process in read_json(folder / STATE_FILE, _parse_record).processes:
+            if process in read_json(folder / STATE_FILE, _parse_state).processes:
                 return folder
     return None
 
@@ -203,7 +203,7 @@ def save_state(directory: Path, cluster: LocalCluster) -> None:
 def was_renamed(directory: Path) -> bool:
     """Whether cluster.json was saved under another name of its folder."""
     with suppress(OSError, ValueError):
-        saved_in = read_json(directory / STATE_FILE, _parse_record).directory
+        saved_in = read_json(directory / STATE_FILE, _parse_state).directory
         return saved_in not in ("", str(directory.resolve()))
     return False
 
@@ -239,7 +239,7 @@ def read_index() -> dict[Path, LocalCluster]:
     with suppress(CliError, OSError):
         for path in sorted(_index_folder().glob("*.json")):
             with suppress(OSError, ValueError):  # another command has just removed it
-                entries[path] = read_json(path, _parse_record)
+                entries[path] = read_json(path, _parse_state)
     return entries
 
 

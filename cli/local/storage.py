@@ -78,7 +78,7 @@ class Storage:
         return any(path.stat().st_mtime_ns > saved for path in self.aof_folder.glob("*.incr.aof"))
 
 
-def plan_switch(old: Storage, new: Storage) -> Storage | None:
+def plan_aof_switch(old: Storage, new: Storage) -> Storage | None:
     """Return `new` if the node must start with the opposite `appendonly` to load its data, or else None.
 
     Raises CliError if `new` renames a file that exists.

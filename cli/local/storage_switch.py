@@ -15,7 +15,7 @@ from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.info_fields import parse_info
 
 
-async def switch(link: Client, wanted: Storage) -> None:
+async def switch_aof(link: Client, wanted: Storage) -> None:
     """Turn the AOF on or off, and return when the file that the next start loads is complete."""
     if wanted.uses_aof:
         await link.call("CONFIG", "SET", "appendonly", "yes")

@@ -19,7 +19,7 @@ from shoal.cli.local.state import load_state, locked
 
 
 @contextmanager
-def watching(directory: Path, run_id: str) -> Iterator[None]:
+def stop_nodes_if_killed(directory: Path, run_id: str) -> Iterator[None]:
     """Have the nodes stopped if this process dies inside the block."""
     rescue = [sys.executable, "-P", "-m", __name__, str(directory), run_id]
     with subprocess.Popen(

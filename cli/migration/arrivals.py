@@ -34,7 +34,7 @@ _IDLE_POLLS = 60
 """Stop waiting after this many polls without progress. The node cannot evict, or clients keep filling it."""
 
 
-class Sent(NamedTuple):
+class SentKey(NamedTuple):
     key: bytes
     expiry_ms: int
     """The Unix time, or 0."""
@@ -87,7 +87,7 @@ class Arrivals:
         for node in cluster.view.nodes:  # a replica may become a primary
             self._evicted_before[node.id] = await _evicted_keys(cluster.connection(node.id))
 
-    def add(self, database: int, keys: Sequence[Sent]) -> None:
+    def add(self, database: int, keys: Sequence[SentKey]) -> None:
         """Add keys of the selected database. None may be added after `count`."""
         marshal.dump((database, list(map(tuple, keys))), self._file)
         self._batches += 1
@@ -117,15 +117,15 @@ class Arrivals:
             evictions = await self._all_evictions()
             if evictions == earlier:
                 break
-        tally = ArrivalCounts(evicted=sum(filter(None, evictions.values())))
+        counts = ArrivalCounts(evicted=sum(filter(None, evictions.values())))
         for (owner, exists), keys in found.items():
             if exists or (exists is None and not evictions.get(owner)):
-                tally.held += keys
+                counts.held += keys
             elif evictions.get(owner) == 0:
-                tally.deleted += keys
+                counts.deleted += keys
             else:
-                tally.missing += keys
-        return tally
+                counts.missing += keys
+        return counts
 
     async def _all_evictions(self) -> dict[str, int | None]:
         """How many keys each receiver has evicted since `begin`, or None if it refuses INFO."""

@@ -13,10 +13,10 @@ from collections.abc import Sequence
 import trio
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.arrivals import Arrivals, Sent
+from shoal.cli.migration.arrivals import Arrivals, SentKey
 from shoal.cli.migration.batches import BatchSize
 from shoal.cli.migration.capacity import read_memory
-from shoal.cli.migration.key_mover import MigrateOptions, is_busy, migrate_command
+from shoal.cli.migration.key_mover import MigrateOptions, is_busykey, migrate_command
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.source_keys import Scan, by_owner
 from shoal.cli.migration.target import Target
@@ -114,12 +114,12 @@ class DirectImporter:
         self._arrivals.add(self._database, [each for each in existing if each.key not in conflicts])
         return conflicts
 
-    async def _read_expiries(self, keys: Sequence[bytes]) -> list[Sent]:
+    async def _read_expiries(self, keys: Sequence[bytes]) -> list[SentKey]:
         """Return the keys that still exist, with their expiries if the source tells them."""
         now_ms = int(time.time() * 1000)
         ttls = await self._source.call_many([("PTTL", key) for key in keys])
         return [
-            Sent(key, now_ms + ttl if isinstance(ttl, int) and ttl >= 0 else 0)
+            SentKey(key, now_ms + ttl if isinstance(ttl, int) and ttl >= 0 else 0)
             for key, ttl in zip(keys, ttls, strict=True)
             if ttl != -2
         ]
@@ -138,7 +138,7 @@ class DirectImporter:
         if reply == b"NOKEY":
             return False
         is_unanswered = isinstance(reply, ReplyError) and reply.code == "IOERR"
-        if not (is_busy(reply) or is_unanswered):
+        if not (is_busykey(reply) or is_unanswered):
             self._check(reply)
         if before is not None and before == await _restore_statistics(node):
             raise CliError(
@@ -153,12 +153,12 @@ class DirectImporter:
         started = trio.current_time()
         (reply,) = await self._migrate(owner, [keys], replace=replace)
         self._batch.adapt(len(keys), trio.current_time() - started)
-        if not is_busy(reply):
+        if not is_busykey(reply):
             self._check(reply)
             return set()
         replies = await self._migrate(owner, [[key] for key in keys], replace=False)
-        self._check(*(reply for reply in replies if not is_busy(reply)))
-        busy = [key for key, reply in zip(keys, replies, strict=True) if is_busy(reply)]
+        self._check(*(reply for reply in replies if not is_busykey(reply)))
+        busy = [key for key, reply in zip(keys, replies, strict=True) if is_busykey(reply)]
         differing = set(await find_differing(self._source, self._cluster.key_connection(owner), busy))
         equal = [key for key in busy if key not in differing]
         if equal and not self._copy:

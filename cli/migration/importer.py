@@ -13,7 +13,7 @@ from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.arrivals import Arrivals, Sent
+from shoal.cli.migration.arrivals import Arrivals, SentKey
 from shoal.cli.migration.journal import Entry, Journal
 from shoal.cli.migration.key_copier import GRACE_SECONDS, KeyCopier
 from shoal.cli.migration.progress import ProgressDisplay
@@ -85,7 +85,7 @@ class Importer:
                 await self._target.wait_for_replicas()
             await self._target.reload()
             is_confirmed = True
-            for entries in self.journal.batches(except_terms=self._target.terms.values()):
+            for entries in self.journal.batches(except_incarnations=self._target.incarnations.values()):
                 is_confirmed = False
                 await self._copier.copy([entry.key for entry in entries])
             if is_confirmed:
@@ -96,7 +96,7 @@ class Importer:
         """Tell `Arrivals` which keys the target should hold."""
         for entries in self.journal.batches():
             self._arrivals.add(
-                self.transfer.target, [Sent(each.key, each.source.expiry_ms) for each in entries]
+                self.transfer.target, [SentKey(each.key, each.source.expiry_ms) for each in entries]
             )
 
     async def delete_copied(self, progress: ProgressDisplay) -> None:
@@ -124,8 +124,8 @@ class Importer:
             return {}
         if None in exists.values():
             self.why_kept = _UNCONFIRMED
-        terms = set(self._target.terms.values())
-        confirmed = [entry for entry in entries if entry.term in terms]
+        incarnations = set(self._target.incarnations.values())
+        confirmed = [entry for entry in entries if entry.incarnation in incarnations]
         self.journal.remove(entry.key for entry in confirmed if exists[entry.key] is False)
         return {entry.key: entry for entry in confirmed if exists[entry.key]}
 

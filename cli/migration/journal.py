@@ -42,7 +42,7 @@ class Entry(NamedTuple):
     key: bytes
     source: Fingerprint
     target: Fingerprint
-    term: str = ""
+    incarnation: str = ""
     """The run ID and replication ID of the primary that confirmed the write. Empty while it is under way."""
     is_created: bool = False
     """Whether the target lacked the key. If so, any other value there is newer than the copy."""
@@ -63,8 +63,8 @@ class Journal:
 
     def put(self, entries: Iterable[Entry]) -> None:
         rows = [
-            (key, *source, *target, term, int(is_created), self._run)
-            for key, source, target, term, is_created in entries
+            (key, *source, *target, incarnation, int(is_created), self._run)
+            for key, source, target, incarnation, is_created in entries
         ]
         with self._database:
             self._database.executemany(_PUT, rows)
@@ -73,16 +73,16 @@ class Journal:
         found: dict[bytes, Entry] = {}
         for start in range(0, len(keys), _ROWS_AT_ONCE):
             some = keys[start : start + _ROWS_AT_ONCE]
-            rows = self._database.execute(f"SELECT * FROM copies WHERE key IN ({_marks(some)})", some)
+            rows = self._database.execute(f"SELECT * FROM copies WHERE key IN ({_placeholders(some)})", some)
             found |= {row[0]: _entry(row) for row in rows}
         return found
 
-    def batches(self, *, except_terms: Collection[str] = ()) -> Iterator[list[Entry]]:
+    def batches(self, *, except_incarnations: Collection[str] = ()) -> Iterator[list[Entry]]:
         """Iterate over the entries that exist now, except those confirmed by these primaries.
 
         The caller may change entries meanwhile.
         """
-        return self._select(f"term NOT IN ({_marks(except_terms)})", *except_terms)
+        return self._select(f"term NOT IN ({_placeholders(except_incarnations)})", *except_incarnations)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the entries that this run has not put again."""
@@ -134,7 +134,7 @@ def open_journal(path: Path | None) -> Iterator[Journal]:
             path.unlink(missing_ok=True)
 
 
-def _marks(parameters: Collection[object]) -> str:
+def _placeholders(parameters: Collection[object]) -> str:
     return ", ".join("?" * len(parameters))
 
 

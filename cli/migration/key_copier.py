@@ -155,7 +155,7 @@ class KeyCopier:
 
     def _has_arrived(self, value: Value, entry: Entry) -> bool:
         """Whether this very value was confirmed by a primary that has not restarted or failed over since."""
-        is_confirmed = entry.term in self._target.terms.values()
+        is_confirmed = entry.incarnation in self._target.incarnations.values()
         return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
 
     def _may_replace(self, value: Value, entry: Entry | None) -> bool:
@@ -168,7 +168,7 @@ class KeyCopier:
 
     async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
         """Record the keys that are equal on both sides, and return those that differ."""
-        terms = self._target.terms
+        incarnations = self._target.incarnations
         is_equal = await self._compare([value.key for value in values])
         # A key that has just vanished on one side is left unconfirmed, so that it is tried again.
         self._journal.put(Entry(value.key, UNKNOWN, UNKNOWN) for value in values if value.key not in is_equal)
@@ -180,7 +180,7 @@ class KeyCopier:
         for index, value in enumerate(equal):
             if digests.get(value.key) != value.fingerprint.digest:
                 equal[index] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
-        await self._writer.adopt(equal, terms)
+        await self._writer.adopt(equal, incarnations)
         return [value for value in values if is_equal.get(value.key) is False]
 
     async def _compare(self, keys: Sequence[bytes]) -> dict[bytes, bool]:
@@ -259,12 +259,12 @@ class KeyCopier:
         value = Value(key, await self._source.read_in_chunks(key))
         entries = self._journal.find([key])
         entry = entries.get(key)
-        terms = self._target.terms
+        incarnations = self._target.incarnations
         if self._may_replace(value, entry):
             await self._writer.write([await stage_value()], replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
             await self._copy_expiries([value], entries)
-            await self._writer.adopt([value], terms)
+            await self._writer.adopt([value], incarnations)
         else:
             await self._update(await stage_value() if entry else value, entry)
 

@@ -111,7 +111,7 @@ class KeyMover:
                 batch, replies[::3], replies[1::3], replies[2::3], strict=True
             ):
                 try:
-                    if is_busy(sent):
+                    if is_busykey(sent):
                         await self._resolve_duplicates(route, slot, keys, target_owns=target_owns)
                         names, total = await route.source.call_many(self._list_commands(slot))
                     else:
@@ -223,7 +223,7 @@ def authentication(credentials: Credentials) -> tuple[str, ...]:
     return ("AUTH2", credentials.user, credentials.password)
 
 
-def is_busy(reply: Reply) -> bool:
+def is_busykey(reply: Reply) -> bool:
     """Whether MIGRATE failed because a key already exists on the target."""
     return isinstance(reply, ReplyError) and "BUSYKEY" in str(reply)
 

@@ -1,4 +1,7 @@
-"""Write imported keys to the target, and record each write in the journal before and after it is sent."""
+"""Write imported keys to the target, and record each write in the journal before and after it is sent.
+
+An entry names the primary's incarnation, which ends with a restart or a failover. Those may lose the write.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +29,10 @@ class KeyWriter:
     async def write(self, values: Sequence[Value], *, replace: bool, is_created: bool) -> list[Value]:
         """Write keys, and return those that exist already. Raises ReplyError if the target refuses one."""
         self._journal.put(Entry(value.key, value.fingerprint, UNKNOWN, "", is_created) for value in values)
-        terms = self._target.terms
+        incarnations = self._target.incarnations
         results = await self._target.call({value.key: self._commands(value, replace) for value in values})
         # After a failover, we do not know which of the two primaries confirmed a write.
-        is_confirmed = terms == self._target.terms
+        is_confirmed = incarnations == self._target.incarnations
         entries: list[Entry] = []
         existing: list[Value] = []
         refusal = None
@@ -37,8 +40,9 @@ class KeyWriter:
             replies = results[value.key]
             outcome = replies[1 if value.staged_as else 0]
             if outcome in (b"OK", 1):
-                term = self._target.term_of(value.key) if is_confirmed else ""
-                entries.append(Entry(value.key, value.fingerprint, _read(value, replies), term, is_created))
+                incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
+                copy = _pop_fingerprint(value, replies)
+                entries.append(Entry(value.key, value.fingerprint, copy, incarnation, is_created))
             elif outcome == 0 or (isinstance(outcome, ReplyError) and outcome.code == "BUSYKEY"):
                 existing.append(value)
             else:
@@ -48,13 +52,15 @@ class KeyWriter:
             raise refusal
         return existing
 
-    async def adopt(self, values: Sequence[Value], terms: dict[str, str]) -> None:
-        """Record keys that were found equal on both sides while the primaries had these `terms`."""
-        results = await self._target.call({value.key: _reads(value) for value in values})
+    async def adopt(self, values: Sequence[Value], incarnations: dict[str, str]) -> None:
+        """Record keys that were found equal on both sides while the primaries had these `incarnations`."""
+        results = await self._target.call({value.key: _read_back_commands(value) for value in values})
+        is_confirmed = incarnations == self._target.incarnations
         entries = []
         for value in values:
-            term = self._target.term_of(value.key) if terms == self._target.terms else ""
-            entries.append(Entry(value.key, value.fingerprint, _read(value, results[value.key]), term))
+            incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
+            copy = _pop_fingerprint(value, results[value.key])
+            entries.append(Entry(value.key, value.fingerprint, copy, incarnation))
         self._journal.put(entries)
 
     async def update(self, value: Value, entry: Entry) -> bool:
@@ -77,8 +83,9 @@ class KeyWriter:
                 if isinstance(reply, ReplyError):
                     raise reply
             if results:
-                term = self._target.term_of(value.key)
-                self._journal.put([Entry(value.key, value.fingerprint, _read(value, results), term)])
+                incarnation = self._target.incarnation_of(value.key)
+                copy = _pop_fingerprint(value, results)
+                self._journal.put([Entry(value.key, value.fingerprint, copy, incarnation)])
             return bool(results)
 
         try:
@@ -94,7 +101,8 @@ class KeyWriter:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
             if current == entry.target:
                 return current
-        if not entry.term and entry.source != UNKNOWN:  # the write may have arrived without our knowing
+        may_have_arrived_unconfirmed = not entry.incarnation and entry.source != UNKNOWN
+        if may_have_arrived_unconfirmed:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.source.is_chunked)
             if current.digest == entry.source.digest:
                 return current
@@ -105,9 +113,13 @@ class KeyWriter:
         ttl_ms = self._source.ttl_ms(value.fingerprint.expiry_ms)
         if name := value.staged_as:
             expire = ("PEXPIRE", name, ttl_ms) if ttl_ms else ("PERSIST", name)
-            return [expire, ("RENAME" if replace else "RENAMENX", name, value.key), *_reads(value)]
+            return [
+                expire,
+                ("RENAME" if replace else "RENAMENX", name, value.key),
+                *_read_back_commands(value),
+            ]
         options = (b"REPLACE",) if replace else ()
-        return [(b"RESTORE", value.key, ttl_ms, value.payload, *options), *_reads(value)]
+        return [(b"RESTORE", value.key, ttl_ms, value.payload, *options), *_read_back_commands(value)]
 
 
 async def read_fingerprint(link: Client, key: bytes, *, in_chunks: bool) -> Fingerprint:
@@ -119,7 +131,7 @@ async def read_fingerprint(link: Client, key: bytes, *, in_chunks: bool) -> Fing
     return Fingerprint(digest, expiry_of(replies[0]))
 
 
-def _reads(value: Value) -> list[Command]:
+def _read_back_commands(value: Value) -> list[Command]:
     """Return the commands that read what we cannot know of the copy's fingerprint."""
     commands: list[Command] = []
     if value.fingerprint.expiry_ms:
@@ -129,8 +141,8 @@ def _reads(value: Value) -> list[Command]:
     return commands
 
 
-def _read(value: Value, replies: list[Reply]) -> Fingerprint:
-    """Build the copy's fingerprint, by removing the replies to `_reads` from the end of `replies`."""
+def _pop_fingerprint(value: Value, replies: list[Reply]) -> Fingerprint:
+    """Build the copy's fingerprint from the last `replies`, those to `_read_back_commands`."""
     digest = _digest(replies.pop()) if value.payload else value.fingerprint.digest
     expiry_ms = expiry_of(replies.pop()) if value.fingerprint.expiry_ms else 0
     return Fingerprint(digest, expiry_ms)

@@ -166,7 +166,7 @@ async def read_digest(link: Client, key: bytes) -> str:
 async def stage(reader: ChunkReader, target: Target, name: bytes) -> bool:
     """Write a value under a temporary name. Returns False if a chunk may be missing or repeated there."""
     await _call(target, name, [("UNLINK", name)])
-    term = target.term_of(name)
+    incarnation = target.incarnation_of(name)
     has_begun = False
     async for chunk in reader:
         commands: list[Command] = [
@@ -176,7 +176,7 @@ async def stage(reader: ChunkReader, target: Target, name: bytes) -> bool:
             *(("HPEXPIREAT", name, expiry, "FIELDS", 1, field) for field, expiry in chunk.field_expiries),
         ]
         existed, length, *_ = await _call(target, name, commands)
-        if target.term_of(name) != term or (has_begun and not existed):
+        if target.incarnation_of(name) != incarnation or (has_begun and not existed):
             return False
         if reader.type_name in ORDERED_TYPES and length != reader.position:
             return False

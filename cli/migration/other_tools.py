@@ -30,7 +30,7 @@ class SlotGuard:
 
     def __init__(self, view: Topology) -> None:
         self._marks_before = {
-            (node.id, slot): peer for node in view.primaries for slot, peer in node.line.migrating
+            (node.id, slot): peer for node in view.primaries for slot, peer in node.entry.migrating
         }
         self._nx_by_node: dict[str, bool] = {}
         self._transactions = SlotTransactions()
@@ -102,7 +102,7 @@ class SlotGuard:
 
         If the target is failed over, Shoal and Valkey point our marks to its successor.
         """
-        source = next(line for line in view if line.is_myself)
+        source = next(entry for entry in view if entry.is_myself)
         if not source.is_primary:
             raise UnavailableError(f"{route.source.address} has become a replica")
         owned = source.slot_bits
@@ -114,7 +114,7 @@ class SlotGuard:
             return bool(owned >> slot & 1) and marks.get(slot) in allowed
 
         ours = [slot for slot in slots if is_ours(slot)]
-        target = next((line for line in view if line.id == route.target_id), None)
+        target = next((entry for entry in view if entry.id == route.target_id), None)
         has_lost_slots = len(ours) < len(slots)
         has_lost_target = target is None or not target.is_primary or "fail" in target.flags
         if has_lost_slots and has_lost_target:
@@ -127,12 +127,12 @@ class SlotGuard:
 def _undo(before: Sequence[NodeEntry], slots: set[int]) -> list[Command]:
     """Build the commands that restore the owner and the MIGRATING mark of these slots."""
     commands: list[Command] = []
-    for line in before:
+    for entry in before:
         commands += [
-            ("CLUSTER", "SETSLOT", slot, "NODE", line.id)
-            for slot in slots_of(line.slot_bits & bits_of(slots))
+            ("CLUSTER", "SETSLOT", slot, "NODE", entry.id)
+            for slot in slots_of(entry.slot_bits & bits_of(slots))
         ]
         commands += [
-            ("CLUSTER", "SETSLOT", slot, "MIGRATING", peer) for slot, peer in line.migrating if slot in slots
+            ("CLUSTER", "SETSLOT", slot, "MIGRATING", peer) for slot, peer in entry.migrating if slot in slots
         ]
     return commands

@@ -80,7 +80,7 @@ class PlanRunner:
         self._options = options
         self._remaining: Mapping[str, set[int]] = {}
         self._taken: set[int] = set()
-        self._known_marks = {mark for node in cluster.view.primaries for mark in node.line.migrating}
+        self._known_marks = {mark for node in cluster.view.primaries for mark in node.entry.migrating}
         """The MIGRATING marks that we may overwrite: those that the plan has seen, and our own."""
         self.slots_moved = 0
         self.keys_moved = 0
@@ -132,7 +132,7 @@ class PlanRunner:
                     moves = moves_left(before, view, left)
                     for move in moves or ():
                         await self._introduce_source(view, move)
-                    all_serve = all(sees_whole_cluster(node.state) for node in view.primaries)
+                    all_serve = all(sees_whole_cluster(node.cluster_info) for node in view.primaries)
                     if moves is not None and not running and all_serve:
                         await self._close_moved(view, {slot for slots in left.values() for slot in slots})
                         # The nodes may have finished a migration while we could not watch it.
@@ -152,8 +152,8 @@ class PlanRunner:
         loses its owner there, and the target answers CLUSTERDOWN until an operator assigns it.
         """
         target = view.find(move.target)
-        assigned = ranges_to_bits(pair for line in target.view for pair in line.ranges)
-        opened = bits_of(slot for slot, _ in target.line.importing) & bits_of(move.slots)
+        assigned = ranges_to_bits(pair for entry in target.view for pair in entry.ranges)
+        opened = bits_of(slot for slot, _ in target.entry.importing) & bits_of(move.slots)
         await self._cluster.connection(target.id).call_many(
             [("CLUSTER", "SETSLOT", slot, "NODE", move.source) for slot in slots_of(opened & ~assigned)]
         )
@@ -162,7 +162,9 @@ class PlanRunner:
         """Tell each source about its open slots that the target has taken. Redis would keep them open."""
         owners = view.owners()
         for node in view.primaries:
-            moved = [slot for slot, _ in node.line.migrating if slot in slots and node.id not in owners[slot]]
+            moved = [
+                slot for slot, _ in node.entry.migrating if slot in slots and node.id not in owners[slot]
+            ]
             await self._cluster.connection(node.id).call_many(
                 [("CLUSTER", "SETSLOT", slot, "NODE", owners[slot][0]) for slot in moved]
             )
@@ -231,7 +233,7 @@ def _report_taken(view: Topology, slots: Collection[int], printer: Printer) -> N
         if owned:
             printer.line(f"   {node.address} has {format_ranges(owned)}")
     if any(
-        slot in slots for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)
+        slot in slots for node in view.primaries for slot, _ in (*node.entry.migrating, *node.entry.importing)
     ):
         printer.line("   Some are still open. When the other move has ended, shoal fix closes them.")
 

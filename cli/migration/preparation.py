@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.topology.discovery import Cluster
-from shoal.cli.topology.health import OpenSlot, check, find_open_slots
+from shoal.cli.topology.health import OpenSlot, check_slots, find_open_slots
 from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.migrations import wait_for_migrations
-from shoal.cli.topology.reports import report
+from shoal.cli.topology.reports import print_check
 from shoal.cluster.plans import Move
 
 AGREEMENT_TIMEOUT = 5.0
@@ -26,8 +26,8 @@ async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
     await cluster.wait_for_agreement(AGREEMENT_TIMEOUT)
     await _close_finished(cluster)
     view = cluster.view
-    health = check(view)
-    report(view, health, printer, show_nodes=False)
+    health = check_slots(view)
+    print_check(view, health, printer, show_nodes=False)
     require_readable_owners(view)
     refuse_if_running(view, (opened.target for opened in health.open_slots))
     if not health.agreed_and_covered:

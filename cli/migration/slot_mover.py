@@ -19,7 +19,7 @@ from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
-from shoal.cli.topology.databases import homes_among, name_databases
+from shoal.cli.topology.databases import databases_in_slots, name_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import find_open_slots
@@ -157,7 +157,7 @@ class SlotMover:
         view = self._cluster.view
         if not view.find(move.source).has_whole_databases:
             return {}
-        return homes_among(
+        return databases_in_slots(
             view, set(self._remaining_slots(move)) - {each.slot for each in find_open_slots(view)}
         )
 
@@ -241,9 +241,9 @@ class SlotMover:
         Shoal target forget the earlier import, so that it does not take those keys for repeated deliveries.
         """
         view = self._cluster.view
-        closed = {slot for slot, _ in view.find(route.target_id).line.importing}
+        closed = {slot for slot, _ in view.find(route.target_id).entry.importing}
         closed -= {
-            slot for slot, peer in view.find(route.source_id).line.migrating if peer == route.target_id
+            slot for slot, peer in view.find(route.source_id).entry.migrating if peer == route.target_id
         }
         commands: list[Command] = []
         for slot in slots:

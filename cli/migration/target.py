@@ -39,8 +39,8 @@ class Target:
         self.cluster = cluster
         self.timeout = timeout
         """The seconds that one call or one outage may take."""
-        self.terms: dict[str, str] = {}
-        """For each owner of the database's keys, a name that changes at a restart or a failover."""
+        self.incarnations: dict[str, str] = {}
+        """For each owner of the database's keys, an ID that changes at a restart or a failover."""
         self._database = 0
         self._owners: Mapping[int, Sequence[str]] = {}
 
@@ -65,13 +65,15 @@ class Target:
         await self.cluster.select(self._database)
         self._owners = self.cluster.key_owners()
         owners = sorted({claims[0] for claims in self._owners.values()})
-        self.terms = {owner: await _read_term(self.cluster.connection(owner)) or owner for owner in owners}
+        self.incarnations = {
+            owner: await _read_incarnation(self.cluster.connection(owner)) or owner for owner in owners
+        }
 
     def owner_of(self, key: bytes) -> str:
         return self._owners[key_slot(key)][0]
 
-    def term_of(self, key: bytes) -> str:
-        return self.terms[self.owner_of(key)]
+    def incarnation_of(self, key: bytes) -> str:
+        return self.incarnations[self.owner_of(key)]
 
     async def call(self, requests: Mapping[bytes, Sequence[Command]]) -> dict[bytes, list[Reply]]:
         """Run the commands of each key on its owner, in one pipeline per node. Errors are values."""
@@ -96,7 +98,7 @@ class Target:
 
     async def _follow_ask(self, key: bytes, commands: Sequence[Command]) -> list[Reply] | None:
         """Run commands on the node that imports the key's slot. Returns None if the view is outdated."""
-        migrating = dict(self.cluster.view.find(self.owner_of(key)).line.migrating)
+        migrating = dict(self.cluster.view.find(self.owner_of(key)).entry.migrating)
         if (importer := migrating.get(key_slot(key))) is None:
             return None
         try:
@@ -194,7 +196,7 @@ def _is_temporary(error: CliError) -> bool:
     return isinstance(error, ReplyError) and (error.code in _REDIRECTS or error.code in _OUTAGES)
 
 
-async def _read_term(node: Client) -> str:
+async def _read_incarnation(node: Client) -> str:
     """Identify a primary's current data by its run ID and replication ID. Empty if it refuses INFO."""
     info = await read_info(node, "server") | await read_info(node, "replication")
     return info.get("run_id", "")[:8] + info.get("master_replid", "")[:8]

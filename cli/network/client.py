@@ -44,7 +44,7 @@ class Client:
 
     def __init__(self, address: Address, stream: trio.SocketStream) -> None:
         self.address = address
-        self._standalone = stream
+        self._tcp_stream = stream
         self._stream: trio.abc.Stream = stream
         self._parser = ReplyParser()
         self._lock = trio.Lock()
@@ -56,7 +56,7 @@ class Client:
     @property
     def peer_ip(self) -> str:
         """The IP address that this connection was made to."""
-        return str(self._standalone.socket.getpeername()[0])
+        return str(self._tcp_stream.socket.getpeername()[0])
 
     def accept_large_replies(self) -> None:
         """Raise the limits on the size of a reply, for a connection that carries the users' values."""
@@ -68,7 +68,7 @@ class Client:
         try:
             # `https_compatible` accepts an EOF without `close_notify`. Replies carry their own lengths.
             self._stream = trio.SSLStream(
-                self._standalone, tls.context, server_hostname=name, https_compatible=True
+                self._tcp_stream, tls.context, server_hostname=name, https_compatible=True
             )
             with trio.fail_after(timeout):
                 await self._stream.do_handshake()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cluster.slots import home_slot
 
 
@@ -18,12 +18,12 @@ class DatabaseRow:
     """None if the owner does not tell."""
 
 
-def database_rows(survey: ClusterPoll) -> list[DatabaseRow]:
+def database_rows(poll: ClusterPoll) -> list[DatabaseRow]:
     rows = []
-    for number in survey.topology.whole_databases:
+    for number in poll.topology.whole_databases:
         slot = home_slot(number)
-        owner = survey.owner_of(slot)
-        reading = owner.reading if owner else None
-        keys = reading.node.other_databases.get(number, 0) if reading and reading.has_info else None
+        owner = poll.owner_of(slot)
+        report = owner.report if owner else None
+        keys = report.node.other_databases.get(number, 0) if report and report.has_info else None
         rows.append(DatabaseRow(number, slot, str(owner) if owner else None, keys))
     return rows

@@ -50,24 +50,27 @@ def _parse_tags(reply: Reply) -> tuple[Tag, ...]:
 
 def derive_notes(before: Sequence[NodeEntry], after: Sequence[NodeEntry]) -> Iterator[Note]:
     """Infer events from two consecutive views, for a server without CLUSTER EVENTS."""
-    old_flags = {line.id: line.flags for line in before}
-    for line in after:
-        added = line.flags - old_flags.get(line.id, line.flags)
-        removed = old_flags.get(line.id, line.flags) - line.flags
+    old_flags = {entry.id: entry.flags for entry in before}
+    for entry in after:
+        added = entry.flags - old_flags.get(entry.id, entry.flags)
+        removed = old_flags.get(entry.id, entry.flags) - entry.flags
         if "fail" in added:
-            yield changes.failed(line.id)
+            yield changes.failed(entry.id)
         elif "fail?" in added:
-            yield changes.suspected(line.id)
+            yield changes.suspected(entry.id)
         elif removed & {"fail", "fail?"}:
-            yield changes.recovered(line.id)
+            yield changes.recovered(entry.id)
     yield from changes.differences(_outline(before), _outline(after))
 
 
 def _outline(view: Sequence[NodeEntry]) -> dict[str, changes.Outline]:
     return {
-        line.id: changes.Outline(
-            line.host and f"{line.host}:{line.port}", line.primary_id or "", line.config_epoch, line.slot_bits
+        entry.id: changes.Outline(
+            entry.host and f"{entry.host}:{entry.port}",
+            entry.primary_id or "",
+            entry.config_epoch,
+            entry.slot_bits,
         )
-        for line in view
-        if "handshake" not in line.flags
+        for entry in view
+        if "handshake" not in entry.flags
     }

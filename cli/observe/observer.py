@@ -1,4 +1,4 @@
-"""Finds the nodes of a cluster, or the replicas of a standalone server, and keeps reading them.
+"""Finds the nodes of a cluster, or the replicas of a standalone server, and keeps polling them.
 
 Unlike `topology.discovery.Cluster`, it does not wait for a node that hangs, and it outlives any failure.
 """
@@ -15,11 +15,11 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.observe.cluster_poll import ClusterPoll, Member, cluster_members
 from shoal.cli.observe.events import NodeEvent, derive_notes
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.probe import Probe
-from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.standalone import StandaloneNodes, standalone_notes
-from shoal.cli.observe.survey import ClusterPoll, Member, cluster_members
 from shoal.cli.observe.timeline import Timeline
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cluster.state.changes import state_changed
@@ -29,11 +29,11 @@ INTERVAL_SECONDS = 1.0
 MAX_NODES = 2000
 _HOPS = 3
 """How often one round follows new addresses. A replica's siblings are two hops away."""
-_WITNESS = "this tool"
+_REPORTER = "this tool"
 
 
 class Observer:
-    survey: ClusterPoll
+    poll: ClusterPoll
 
     def __init__(
         self,
@@ -52,25 +52,25 @@ class Observer:
         self._endpoints = Endpoints(seed)
         self._standalone = StandaloneNodes(seed)
         self._probes: dict[Address, Probe] = {}
-        self._recorded: dict[str, NodePoll] = {}
-        """By node id, the last reading whose events are in the timeline."""
+        self._recorded: dict[str, NodeReport] = {}
+        """By node id, the last report whose events are in the timeline."""
         self._last_members: dict[str, Member] = {}
         self._round_started = trio.current_time()
 
     async def start(self) -> None:
-        """Take the first survey. Raises CliError if the seed cannot be read."""
+        """Poll all nodes for the first time. Raises CliError if the seed cannot be read."""
         await _read(self._probe_only([self._seed]), inf)
         first = self._probes[self._seed].result
-        if not isinstance(first, NodePoll):
+        if not isinstance(first, NodeReport):
             raise first or CliError(f"{self._seed} did not answer")
         self._endpoints = Endpoints(self._seed, first.endpoint_type)
         self.seed_node = first.node
-        self.survey = self._survey(first)
+        self.poll = self._build_poll(first)
         await self._update(inf)
         self._round_started = trio.current_time()
 
     async def next_round(self, timeout: float = INTERVAL_SECONDS) -> None:
-        """Take the next survey when it is due. A node slower than `timeout` keeps its last result."""
+        """Poll all nodes again when that is due. A node slower than `timeout` keeps its last result."""
         await trio.sleep_until(self._round_started + INTERVAL_SECONDS)
         self._round_started = trio.current_time()
         await _read(self._probes.values(), timeout)
@@ -80,11 +80,11 @@ class Observer:
     async def _update(self, timeout: float) -> None:
         """Read the addresses that are new, and collect the events."""
         for _ in range(_HOPS):
-            members = self.survey.members.values()
-            live = self.survey.live.values()
-            working = [reading.node.address for reading in live] or [self._seed]
+            members = self.poll.members.values()
+            live = self.poll.live.values()
+            working = [report.node.address for report in live] or [self._seed]
             announced = [
-                address for member in members if member.line.is_addressable for address in member.probed
+                address for member in members if member.entry.is_addressable for address in member.probed
             ]
             if not (added := self._probe_only([*working, *announced[:MAX_NODES]])):
                 break
@@ -94,29 +94,29 @@ class Observer:
 
     def _collect_events(self) -> None:
         """Add the events of the latest poll to the timeline."""
-        for member in self.survey.members.values():
-            if member.reading is not None:
-                self._add_start(member, member.reading)
-            if not self.survey.is_cluster and (before := self._last_members.get(member.id)):
+        for member in self.poll.members.values():
+            if member.report is not None:
+                self._add_start(member, member.report)
+            if not self.poll.is_cluster and (before := self._last_members.get(member.id)):
                 for note in standalone_notes(before, member):
-                    self.timeline.add(_WITNESS, NodeEvent(note, time.time(), time.time()))
-        self._last_members = self.survey.members
-        self._recorded = {key: each for key, each in self._recorded.items() if key in self.survey.members}
-        for member, reading in self.survey.live.items():
-            for event in _new_events(self._recorded.get(member.id), reading):
+                    self.timeline.add(_REPORTER, NodeEvent(note, time.time(), time.time()))
+        self._last_members = self.poll.members
+        self._recorded = {key: each for key, each in self._recorded.items() if key in self.poll.members}
+        for member, report in self.poll.live.items():
+            for event in _new_events(self._recorded.get(member.id), report):
                 self.timeline.add(member.id, event)
-            self._recorded[member.id] = reading
+            self._recorded[member.id] = report
 
-    def _add_start(self, member: Member, reading: NodePoll) -> None:
+    def _add_start(self, member: Member, report: NodeReport) -> None:
         """Add a start event, derived from the node's uptime.
 
         No node records its own start. In a cluster, only a restart is news.
         """
         last = self._recorded.get(member.id)
-        is_new = last.fields.get("run_id") != reading.fields.get("run_id") if last else not reading.is_cluster
-        if is_new and (uptime := reading.uptime) is not None and 0 <= uptime < reading.time:
+        is_new = last.fields.get("run_id") != report.fields.get("run_id") if last else not report.is_cluster
+        if is_new and (uptime := report.uptime) is not None and 0 <= uptime < report.time:
             note = Note(Kind.MEMBER, member.id, f"{member.id} was started")
-            self.timeline.add(member.id, NodeEvent(note, reading.time - uptime, reading.time))
+            self.timeline.add(member.id, NodeEvent(note, report.time - uptime, report.time))
 
     def _probe_only(self, addresses: list[Address]) -> list[Probe]:
         """Start and stop probes so that exactly these addresses are polled, and return the new ones."""
@@ -135,33 +135,34 @@ class Observer:
         return list(added.values())
 
     def _combine(self) -> None:
-        """Rebuild the survey from the member that knows most others, since the seed may have left.
+        """Rebuild the poll from the member that knows most others, since the seed may have left.
 
         If no member answers but the seed's address does, the cluster was replaced with a new one.
         """
-        readings = [probe.result for probe in self._probes.values() if isinstance(probe.result, NodePoll)]
-        members = [reading for reading in readings if reading.node.id in self.survey.members]
-        roots = members or [reading for reading in readings if reading.node.address == self._seed]
-        self.survey = self._survey(max(roots, key=lambda each: len(each.lines), default=self.survey.root))
+        reports = [probe.result for probe in self._probes.values() if isinstance(probe.result, NodeReport)]
+        members = [report for report in reports if report.node.id in self.poll.members]
+        candidates = members or [report for report in reports if report.node.address == self._seed]
+        reference = max(candidates, key=lambda each: len(each.entries), default=self.poll.reference)
+        self.poll = self._build_poll(reference)
 
-    def _survey(self, root: NodePoll) -> ClusterPoll:
-        """Combine the probes' latest results into a view of the cluster that `root` belongs to."""
+    def _build_poll(self, reference: NodeReport) -> ClusterPoll:
+        """Combine the probes' latest results into a view of the cluster that `reference` belongs to."""
         results = {address: probe.result for address, probe in self._probes.items()}
         now = trio.current_time()
         members = (
-            cluster_members(root, results, self._endpoints)
-            if root.is_cluster
+            cluster_members(reference, results, self._endpoints)
+            if reference.is_cluster
             else self._standalone.members(results, now)
         )
         for member in members:
-            member.is_late = member.reading is not None and self._probes[member.reading.node.address].is_late
-            member.is_local = member.announced in self._local or member.line.address in self._local
+            member.is_late = member.report is not None and self._probes[member.report.node.address].is_late
+            member.is_local = member.announced in self._local or member.entry.address in self._local
         ages = (probe.age for probe in self._probes.values() if not probe.hangs)
-        return ClusterPoll(root, members, max(ages, default=0))
+        return ClusterPoll(reference, members, max(ages, default=0))
 
 
 async def _read(probes: Iterable[Probe], timeout: float) -> None:
-    """Start a reading on each probe, and wait for those that do not hang."""
+    """Start a poll on each probe, and wait for those that do not hang."""
     started = [(probe.hangs, probe.request()) for probe in probes]
     with trio.move_on_after(timeout):
         for hangs, done in started:
@@ -169,8 +170,8 @@ async def _read(probes: Iterable[Probe], timeout: float) -> None:
                 await done.wait()
 
 
-def _new_events(before: NodePoll | None, after: NodePoll) -> list[NodeEvent]:
-    """Return a node's events since its previous reading: those it reports, or else inferred ones."""
+def _new_events(before: NodeReport | None, after: NodeReport) -> list[NodeEvent]:
+    """Return a node's events since its previous report: those it reports, or else inferred ones."""
     if after.events is not None:
         known = {event.id: event for event in before.events or ()} if before is not None else {}
         return [event for event in after.events if known.get(event.id) is not event]

@@ -7,8 +7,8 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connect
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.reader import Reader
-from shoal.cli.observe.reading import NodePoll
 from shoal.cli.observe.requests import TIMEOUT
 
 _HANG_SECONDS = 2
@@ -16,12 +16,12 @@ _LATE_ROUNDS = 3
 
 
 class Probe:
-    """Polls one address. `result` is the last reading, or why there is none."""
+    """Polls one address. `result` is the last report, or why there is none."""
 
     def __init__(
         self, address: Address, credentials: Credentials, *, with_traffic: bool, is_seed: bool = False
     ) -> None:
-        self.result: NodePoll | CliError | None = None
+        self.result: NodeReport | CliError | None = None
         self.age = 0
         """How many rounds have begun since the one that asked for `result`."""
         self.hangs = False
@@ -38,11 +38,11 @@ class Probe:
 
     @property
     def is_late(self) -> bool:
-        """Whether a reading takes so long that `result` no longer tells what the node does."""
+        """Whether a poll takes so long that `result` no longer tells what the node does."""
         return self._requested.is_set() and self._rounds_missed + 1 >= _LATE_ROUNDS
 
     def request(self) -> trio.Event:
-        """Begin a round: start a reading, unless one is in progress. The event is set when it ends."""
+        """Begin a round: start a poll, unless one is in progress. The event is set when it ends."""
         self.age += 1
         if self._requested.is_set():
             self._rounds_missed += 1
@@ -71,7 +71,7 @@ class Probe:
         finally:
             await trio.aclose_forcefully(link.raw_stream())
 
-    def _finish(self, result: NodePoll | CliError) -> None:
+    def _finish(self, result: NodeReport | CliError) -> None:
         self.result = result
         self.age = self._rounds_missed
         self.hangs = isinstance(result, CliError) and trio.current_time() - self._requested_at > _HANG_SECONDS

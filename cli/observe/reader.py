@@ -14,7 +14,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.observe.activity import Activity, difference, parse_counts
 from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
-from shoal.cli.observe.reading import NodePoll
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
@@ -59,29 +59,30 @@ class Reader:
         self._started: float | None = None
         self._events: dict[int, NodeEvent] = {}
         self._cursor = 0
-        self._last: NodePoll | None = None
+        self._last: NodeReport | None = None
 
-    async def read(self) -> NodePoll:
+    async def read(self) -> NodeReport:
         """Poll the node once, and compute its rates since the previous poll."""
         if trio.current_time() - self._settings_read_at >= SETTINGS_SECONDS:
             await self._read_settings()
         own = self._requests.take_counts()  # INFO comes next, so its counters include exactly these
-        reading = await self._read_state()
+        report = await self._read_state()
         last = self._last
-        self._last = reading
+        self._last = report
         if last is not None:
-            counts = difference(last.counts, reading.counts, own) if last.counts.calls else None
-            seconds = reading.time - last.time
-            reading.follow(last, Activity(seconds, counts) if counts is not None and seconds > 0 else None)
-        if reading.is_cluster:
-            await self._read_cluster(reading)
+            counts = difference(last.counts, report.counts, own) if last.counts.calls else None
+            seconds = report.time - last.time
+            activity = Activity(seconds, counts) if counts is not None and seconds > 0 else None
+            report.continue_from(last, activity)
+        if report.is_cluster:
+            await self._read_cluster(report)
             if self._is_seed and last is None:
-                reading.endpoint_type = parse_endpoint_type(await self._ask(("CLUSTER", "SLOTS")))
+                report.endpoint_type = parse_endpoint_type(await self._ask(("CLUSTER", "SLOTS")))
         if self._with_traffic:
-            await self._read_traffic(reading)
-        reading.polling_commands = self._requests.command_names
-        reading.forbidden = self._requests.forbidden
-        return reading
+            await self._read_traffic(report)
+        report.polling_commands = self._requests.command_names
+        report.forbidden = self._requests.forbidden
+        return report
 
     async def _read_settings(self) -> None:
         """Read what rarely changes."""
@@ -96,7 +97,7 @@ class Reader:
         if self._started is None and "uptime_in_seconds" in fields:
             self._started = time.time() - as_number(fields["uptime_in_seconds"])
 
-    async def _read_state(self) -> NodePoll:
+    async def _read_state(self) -> NodeReport:
         """Read INFO, the clock and, in a cluster, the node's view, in one pipeline."""
         is_cluster = self._settings.get("cluster_enabled") != "0"
         commands: list[Command] = [("INFO", *_SECTIONS.split()), ("TIME",)]
@@ -119,28 +120,28 @@ class Reader:
             keys = sum(keys_by_database(fields).values())
             view = tuple(parse_cluster_nodes(text_of(needed)))
             state = _parse_fields([others[1]])
-            myself = next(line for line in view if line.is_myself)
+            myself = next(entry for entry in view if entry.is_myself)
             node = LiveNode(myself, self._address, keys, view, state, other_databases(fields))
         else:
             node = StandaloneNode(self._address, fields).as_live_node()
-        fields |= node.state
-        reading = NodePoll(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
-        reading.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
-        reading.started = self._started
-        return reading
+        fields |= node.cluster_info
+        report = NodeReport(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
+        report.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
+        report.started = self._started
+        return report
 
-    async def _read_cluster(self, reading: NodePoll) -> None:
-        """Add a Shoal node's cluster events, and a primary's atomic slot migrations, to the reading.
+    async def _read_cluster(self, report: NodeReport) -> None:
+        """Add a Shoal node's cluster events, and a primary's atomic slot migrations, to the report.
 
         Migrations are listed with Valkey's command or, if the node refuses that, with Redis's.
         """
-        if "shoal_version" in reading.fields:
-            reading.events = await self._read_events()
-        if reading.node.is_primary:
+        if "shoal_version" in report.fields:
+            report.events = await self._read_events()
+        if report.node.is_primary:
             jobs = await self._ask(Dialect.VALKEY.value)
             if jobs is None:
                 jobs = await self._ask(Dialect.REDIS.value)
-            reading.migrations = [parse_migration(as_list(job)) for job in as_list(jobs)]
+            report.migrations = [parse_migration(as_list(job)) for job in as_list(jobs)]
 
     async def _read_events(self) -> list[NodeEvent] | None:
         """Fetch new CLUSTER EVENTS, and return all that are remembered, or None if the node refuses."""
@@ -156,16 +157,16 @@ class Reader:
         self._events = dict(list(self._events.items())[-CAPACITY:])
         return list(self._events.values())
 
-    async def _read_traffic(self, reading: NodePoll) -> None:
+    async def _read_traffic(self, report: NodeReport) -> None:
         """Add the latency spikes, hot keys, slot rates and slow commands that the live views show."""
-        reading.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
-        owned = reading.node.line.slot_bits
+        report.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
+        owned = report.node.entry.slot_bits
         if owned:
-            reading.hot_keys = self._keys.measure(await self._ask(("HOTKEYS", "GET")), reading.fields)
-        if owned and reading.is_cluster:
-            suspects = [key_slot(key.name) for key in (reading.hot_keys or [])[:_SUSPECTED_KEYS]]
-            reading.slot_rates = await self._slots.measure(owned, suspects)
-        reading.slow_commands = await self._slow_log.read(self._requests.titles)
+            report.hot_keys = self._keys.measure(await self._ask(("HOTKEYS", "GET")), report.fields)
+        if owned and report.is_cluster:
+            suspects = [key_slot(key.name) for key in (report.hot_keys or [])[:_SUSPECTED_KEYS]]
+            report.slot_rates = await self._slots.measure(owned, suspects)
+        report.slow_commands = await self._slow_log.read(self._requests.titles)
 
 
 def _parse_fields(replies: list[Reply]) -> dict[str, str]:

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import Member
+from shoal.cli.observe.cluster_poll import Member
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.topology.standalone import StandaloneNode, standalone_entry
 from shoal.cluster.state.changes import recovered
 from shoal.cluster.state.history import Kind, Note
@@ -22,15 +22,15 @@ FORGET_SECONDS = 600
 def standalone_notes(before: Member, after: Member) -> Iterator[Note]:
     """What has changed for a standalone server from one round to the next."""
     node = after.id
-    primary = after.line.primary_id
-    if before.reading is not None and after.reading is None:
+    primary = after.entry.primary_id
+    if before.report is not None and after.report is None:
         yield Note(Kind.FAIL, node, f"{node} stopped answering")
-    elif before.failure is not None and after.reading is not None:
+    elif before.failure is not None and after.report is not None:
         yield recovered(node)
-    if before.line.primary_id != primary:
+    if before.entry.primary_id != primary:
         yield Note(Kind.ROLE, node, f"{node} became a {f'replica of {primary}' if primary else 'primary'}")
-    if primary and before.reading and after.reading:
-        match before.reading.is_link_down, after.reading.is_link_down:
+    if primary and before.report and after.report:
+        match before.report.is_link_down, after.report.is_link_down:
             case False, True:
                 yield Note(Kind.REPLICATION, node, f"{node} has no link to its primary")
             case True, False:
@@ -40,60 +40,60 @@ def standalone_notes(before: Member, after: Member) -> Iterator[Note]:
 class StandaloneNodes:
     def __init__(self, seed: Address) -> None:
         self._seed = seed
-        self._lines = {seed: standalone_entry(seed, None)}
+        self._entries = {seed: standalone_entry(seed, None)}
         self._named_at: dict[Address, float] = {}
         """When each node last answered, or was named by one that did."""
         self._run_ids: dict[Address, str] = {}
         """Addresses with the same run id, such as localhost and 127.0.0.1, are one node. The first counts."""
 
-    def members(self, results: Mapping[Address, NodePoll | CliError | None], now: float) -> list[Member]:
-        """Update the known primary and replicas from the latest polls, and return them."""
-        readings = {
+    def members(self, results: Mapping[Address, NodeReport | CliError | None], now: float) -> list[Member]:
+        """Update the known primary and replicas from the latest reports, and return them."""
+        reports = {
             address: result
             for address, result in results.items()
-            if isinstance(result, NodePoll) and self._belongs(address, result)
+            if isinstance(result, NodeReport) and self._belongs(address, result)
         }
         self._run_ids |= {
-            address: each.fields.get("run_id", str(address)) for address, each in readings.items()
+            address: each.fields.get("run_id", str(address)) for address, each in reports.items()
         }
         linked = set()
-        for address, reading in readings.items():
+        for address, report in reports.items():
             if self._canonical_address(address) == address:
-                linked |= self._learn(address, reading, now)
+                linked |= self._learn(address, report, now)
         self._forget(now)
         members = []
-        for address, line in self._lines.items():
-            member = Member(line, address, readings.get(address))
+        for address, entry in self._entries.items():
+            member = Member(entry, address, reports.get(address))
             result = results.get(address)
             member.is_linked = address in linked
-            if member.reading is None:
+            if member.report is None:
                 member.failure = (
-                    CliError("an unrelated server answers") if isinstance(result, NodePoll) else result
+                    CliError("an unrelated server answers") if isinstance(result, NodeReport) else result
                 )
             members.append(member)
         return members
 
-    def _belongs(self, address: Address, reading: NodePoll) -> bool:
+    def _belongs(self, address: Address, report: NodeReport) -> bool:
         """Whether the server that has answered is part of this replication group.
 
         Behind NAT or a tunnel, another server may answer at the address of a replica.
         """
-        if reading.is_cluster or address not in self._lines:
+        if report.is_cluster or address not in self._entries:
             return False
-        return address in self._run_ids or self._lines[address].is_primary or not reading.node.is_primary
+        return address in self._run_ids or self._entries[address].is_primary or not report.node.is_primary
 
-    def _learn(self, address: Address, reading: NodePoll, now: float) -> set[Address]:
+    def _learn(self, address: Address, report: NodeReport, now: float) -> set[Address]:
         """Record a node and those that it names. Returns those to which it has a working link."""
-        node = StandaloneNode(address, reading.fields)
+        node = StandaloneNode(address, report.fields)
         primary = self._canonical_address(node.primary) if node.primary else None
-        self._lines[address] = standalone_entry(address, primary)
+        self._entries[address] = standalone_entry(address, primary)
         links = {
             self._canonical_address(replica.address): replica.state == "online" for replica in node.replicas
         }
         if primary:
-            links[primary] = not reading.is_link_down
+            links[primary] = not report.is_link_down
         for other in links:
-            self._lines.setdefault(other, standalone_entry(other, None if other == primary else address))
+            self._entries.setdefault(other, standalone_entry(other, None if other == primary else address))
         self._named_at |= dict.fromkeys((address, *links), now)
         return {other for other, is_up in links.items() if is_up}
 
@@ -103,9 +103,9 @@ class StandaloneNodes:
 
     def _forget(self, now: float) -> None:
         """Drop the nodes that nobody has named for long, and second addresses of the same node."""
-        for address in self._lines.keys() - {self._seed}:
+        for address in self._entries.keys() - {self._seed}:
             if now - self._named_at[address] > FORGET_SECONDS:
                 self._run_ids.pop(address, None)
             elif self._canonical_address(address) == address:
                 continue
-            del self._lines[address], self._named_at[address]
+            del self._entries[address], self._named_at[address]

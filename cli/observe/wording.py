@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.timeline import Event
 from shoal.cli.topology.views import SlotRange
 from shoal.cluster.quorum import majority
@@ -90,17 +90,17 @@ class EventRow:
         return f"{moment}  {self.kind:<12}  {self.text} {self.remark}".rstrip()
 
 
-def describe_event(event: Event, survey: ClusterPoll) -> EventRow:
+def describe_event(event: Event, poll: ClusterPoll) -> EventRow:
     note = event.note
-    seen_by = sorted(map(survey.with_names, event.witnesses))
+    seen_by = sorted(map(poll.with_addresses, event.witnesses))
     is_own = all(map(note.text.startswith, event.witnesses))
-    is_common = len(seen_by) >= majority(len(survey.live))
+    is_common = len(seen_by) >= majority(len(poll.live))
     return EventRow(
         time=event.time,
         kind=note.kind.value,
         tone="good" if note == state_changed(True) else _TONES.get(note.kind, "plain"),
         node=note.node,
-        text=survey.with_names(note.text) + (f" [{slot_list(note.slots)}]" if note.slots else ""),
+        text=poll.with_addresses(note.text) + (f" [{slot_list(note.slots)}]" if note.slots else ""),
         slots=ranges_of(note.slots),
         seen_by=seen_by,
         remark="" if is_own or is_common else f"(seen by {listing(seen_by)})",

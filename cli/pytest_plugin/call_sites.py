@@ -25,7 +25,7 @@ from zlib import crc32
 import hiredis
 import pytest
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.runs import CallSite, SourceLine, Step
 
 _CLIENTS = ("redis", "valkey")
@@ -135,7 +135,7 @@ class Tracer:
                 self._frames = None
                 self._calls.clear()
 
-    def locate(self, commands: Iterable[Received]) -> list[Step]:
+    def locate(self, commands: Iterable[ReceivedCommand]) -> list[Step]:
         """Give each command its origin, if it was traced since the last call."""
         origins = self._take_origins()
         latest: dict[str, Step] = {}

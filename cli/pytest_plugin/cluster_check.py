@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from shoal.cli.embedded.faults import everywhere
+from shoal.cli.embedded.faults import on_all_nodes
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.exploring.cluster_check import ClusterReport, Refusal, RefusalFinder
 from shoal.cli.pytest_plugin.call_sites import Tracer
@@ -27,7 +27,7 @@ class ClusterCheck:
         self._cleanup = ExitStack()
         config.add_cleanup(self._cleanup.close)
         self._rule = self._cleanup.enter_context(closing(Rule(None, "record")))
-        self._cleanup.enter_context(everywhere(self._rule))
+        self._cleanup.enter_context(on_all_nodes(self._rule))
         self._tracer = self._cleanup.enter_context(closing(Tracer(config.rootpath, numbers_calls=False)))
 
     @pytest.hookimpl(wrapper=True)

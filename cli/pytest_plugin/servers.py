@@ -17,7 +17,7 @@ from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.group import (
     NodeGroup,
-    adjust,
+    configure_for_test,
     is_started,
     processes_of,
     reset_between_tests,
@@ -49,11 +49,11 @@ class Pool(Generic[Group]):
         self._marker = Marker()
         self._is_cleared = False
 
-    def get(self, marker: Marker, meanwhile: Callable[[], None] = lambda: None) -> Group:
+    def get(self, marker: Marker, while_starting: Callable[[], None] = lambda: None) -> Group:
         """Return the server for a marker, and start it on first use."""
         if marker not in self._running:
             group = self._create(marker)
-            start_while(group, meanwhile)
+            start_while(group, while_starting)
             self._running[marker] = group
             self._current = group
             self._is_cleared = True
@@ -71,14 +71,16 @@ class Pool(Generic[Group]):
         self._is_cleared = False
         self._marker = marker
         self._current = self._running.get(marker)
-        if self.is_service and marker != Marker() and adjust(self.service, None, follow_clock=False):
+        has_second_server = self.is_service and marker != Marker()
+        if has_second_server and configure_for_test(self.service, None, follow_clock=False):
             reset_between_tests(self.service)
         if (group := self._current) is None:
             return
         if not is_started(group):
             group.start()
         own = marker if self.is_service or self.fixture in fixtures else Marker()
-        if adjust(group, own.snapshot, follow_clock=own.follow_clock) or self.client_fixture in fixtures:
+        needs_reset = configure_for_test(group, own.snapshot, follow_clock=own.follow_clock)
+        if needs_reset or self.client_fixture in fixtures:
             self.clear_once(group)
 
     @property
@@ -86,7 +88,7 @@ class Pool(Generic[Group]):
         group = self._running[Marker()]
         return group if is_started(group) else group.start()
 
-    def bystander(self, fixtures: Collection[str]) -> Group | None:
+    def unused_server(self, fixtures: Collection[str]) -> Group | None:
         """The test's server, unless the application or a client fixture uses it."""
         is_used = self.client_fixture in fixtures or (self.is_service and self._marker == Marker())
         return self._current if self.fixture in fixtures and not is_used else None
@@ -94,7 +96,7 @@ class Pool(Generic[Group]):
     def clear_once(self, group: Group) -> None:
         """Reset, unless this test has already done so."""
         if not self._is_cleared:
-            adjust(group, self._marker.snapshot, follow_clock=self._marker.follow_clock)
+            configure_for_test(group, self._marker.snapshot, follow_clock=self._marker.follow_clock)
             reset_between_tests(group)
             self._is_cleared = True
 
@@ -209,15 +211,15 @@ class Servers:
     def pytest_notice_missed_faults(self, item: pytest.Item) -> Generator[None, None, None]:
         """Check that a test's faults went to the server that its application uses."""
         fixtures = getattr(item, "fixturenames", ())
-        others = {pool: group for pool in self._pools if (group := pool.bystander(fixtures))}
+        others = {pool: group for pool in self._pools if (group := pool.unused_server(fixtures))}
         services = [pool.service for pool in self._pools if others and pool.is_service]
-        with recording(services) as commands:
+        with _recording(services) as commands:
             yield
             has_hit_a_service = any(map(is_manipulated, services))
         if any(commands) and not has_hit_a_service:
             for pool, group in others.items():
                 if is_manipulated(group):
-                    object_to(item, pool.fixture, group, is_marked=pool.is_service)
+                    _report_missed_fault(item, pool.fixture, group, is_marked=pool.is_service)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
@@ -289,7 +291,7 @@ def _parse_directives(lines: Iterable[str]) -> Config:
 
 
 @contextmanager
-def recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ...]]]]:
+def _recording(services: Iterable[NodeGroup]) -> Iterator[list[list[tuple[str, ...]]]]:
     """Record the commands that each server gets within the block. That does not count as a fault."""
     with ExitStack() as blocks:
         lists = []
@@ -306,17 +308,17 @@ def is_manipulated(group: NodeGroup) -> bool:
     return any(process.is_manipulated for process in processes_of(group))
 
 
-def object_to(item: pytest.Item, fixture: str, group: NodeGroup, *, is_marked: bool) -> None:
+def _report_missed_fault(item: pytest.Item, fixture: str, group: NodeGroup, *, is_marked: bool) -> None:
     """Report a test that disturbs one server, while its application uses another.
 
     It fails only if no client can have met the fault. Otherwise it may use two servers on purpose.
     """
-    cure = (
+    remedy = (
         "Its marker starts another server; put directives in shoal_config instead."
         if is_marked
         else f"Use --shoal-env=NAME={fixture}."
     )
     text = f"The test acts on {fixture}, but its application uses the server of --shoal-env or --shoal-port."
     if not any(process.is_address_known for process in processes_of(group)):
-        pytest.fail(f"{text} {cure}", pytrace=False)
-    item.warn(pytest.PytestWarning(f"{text} {cure}"))
+        pytest.fail(f"{text} {remedy}", pytrace=False)
+    item.warn(pytest.PytestWarning(f"{text} {remedy}"))

@@ -16,12 +16,12 @@ from shoal.cli.network.client import Command
 from shoal.cli.repair.plan import Repair
 from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.conditions import States
+from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
-from shoal.cli.topology.liveness import refuse_if_running, running_unread
+from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.replicas import newest_first
 from shoal.cli.topology.reports import format_ranges
@@ -47,7 +47,7 @@ class Recovery:
     @property
     def sentences(self) -> list[str]:
         return [
-            *(f"Let {node.address} take over from {node.line.primary_id}" for node in self.successors),
+            *(f"Let {node.address} take over from {node.entry.primary_id}" for node in self.successors),
             *(f"Forget {node}" for node in self.forgotten),
         ]
 
@@ -58,13 +58,13 @@ def absent_owners(view: Topology) -> set[str]:
     All views count, because the seed may have joined too late to know them.
     """
     unowned = ALL_SLOTS & ~view.claimed_bits
-    owners = {line.id for node in view.nodes for line in node.view if line.slot_bits & unowned}
+    owners = {entry.id for node in view.nodes for entry in node.view if entry.slot_bits & unowned}
     return owners - {node.id for node in view.nodes}
 
 
 async def require_down(cluster: Cluster) -> None:
     """Raise CliError unless every absent node whose keys a forced repair would give up is really down."""
-    if running_unread(cluster.view) & _absent_key_holders(cluster.view):
+    if running_but_unreachable(cluster.view) & _absent_key_holders(cluster.view):
         view = await cluster.load()  # the others may have noticed a failure while we waited for the node
         refuse_if_running(view, _absent_key_holders(view))
 
@@ -72,12 +72,16 @@ async def require_down(cluster: Cluster) -> None:
 def _absent_key_holders(view: Topology) -> set[str]:
     """Return the absent owners of slots and targets of open slots, and the replicas of both."""
     primaries = absent_owners(view) | missing_targets(view).keys()
-    return primaries | {line.id for node in view.nodes for line in node.view if line.primary_id in primaries}
+    return primaries | _replicas_in_any_view(view, primaries)
+
+
+def _replicas_in_any_view(view: Topology, primaries: set[str]) -> set[str]:
+    return {entry.id for node in view.nodes for entry in node.view if entry.primary_id in primaries}
 
 
 def _slots_of_primary(node: LiveNode) -> int:
     """Return the slots that a replica would claim with TAKEOVER: its primary's, in its own view."""
-    return sum(line.slot_bits for line in node.view if line.id == node.line.primary_id)
+    return sum(entry.slot_bits for entry in node.view if entry.id == node.entry.primary_id)
 
 
 async def _read_info(cluster: Cluster) -> dict[str, Mapping[str, str]]:
@@ -93,21 +97,21 @@ async def plan_recovery(cluster: Cluster) -> Recovery:
     states = await read_states(cluster)
     successors = _choose_successors(view, states)
     forgotten = _awaited_by_durable_shards(view, states)
-    if view.nodes[0].keeps_layout:
+    if view.nodes[0].is_self_managing:
         forgotten |= _lost_quorums(view) | _lost_shards(view)
-    elif view.nodes[0].state.get("cluster_voting", "primaries") != "primaries":
+    elif view.nodes[0].cluster_info.get("cluster_voting", "primaries") != "primaries":
         forgotten |= _lost_quorums(view)
     return Recovery(successors, sorted(forgotten - _running(view)))
 
 
-def _choose_successors(view: Topology, states: States) -> list[LiveNode]:
+def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
     """Return the replica with the newest data of each absent primary."""
     answering = {node.id for node in view.nodes}
     taken = view.claimed_bits
     orphans = [
         node
         for node in view.replicas
-        if node.line.primary_id not in answering and _slots_of_primary(node) & ~taken
+        if node.entry.primary_id not in answering and _slots_of_primary(node) & ~taken
     ]
     for node in orphans:
         if node.id not in states:
@@ -120,7 +124,7 @@ def _choose_successors(view: Topology, states: States) -> list[LiveNode]:
     return successors
 
 
-def _awaited_by_durable_shards(view: Topology, states: States) -> set[str]:
+def _awaited_by_durable_shards(view: Topology, states: InfoByNode) -> set[str]:
     """Return the lost nodes that block a durable shard. One without a primary only needs a takeover."""
     leaderless = absent_owners(view)
     problems = find_durable_problems(view, states)
@@ -129,8 +133,10 @@ def _awaited_by_durable_shards(view: Topology, states: States) -> set[str]:
 
 def _running(view: Topology) -> set[str]:
     """Return the nodes that the tool reaches, or that a member is connected to and does not suspect."""
-    lines = (line for node in view.nodes for line in node.view)
-    heard = {line.id for line in lines if line.connected and not line.flags & {"handshake", "fail", "fail?"}}
+    entries = (entry for node in view.nodes for entry in node.view)
+    heard = {
+        entry.id for entry in entries if entry.connected and not entry.flags & {"handshake", "fail", "fail?"}
+    }
     return heard | {node.id for node in view.nodes}
 
 
@@ -148,9 +154,11 @@ def _lost_shards(view: Topology) -> set[str]:
     """Return the nodes of the shards whose primary is absent, or has restarted empty and waits."""
     primaries = absent_owners(view) - _running(view)
     primaries |= {
-        node.id for node in view.primaries if not node.keys and node.state.get("cluster_state") == "fail"
+        node.id
+        for node in view.primaries
+        if not node.keys and node.cluster_info.get("cluster_state") == "fail"
     }
-    return primaries | {line.id for node in view.nodes for line in node.view if line.primary_id in primaries}
+    return primaries | _replicas_in_any_view(view, primaries)
 
 
 async def apply_recovery(cluster: Cluster, recovery: Recovery) -> None:
@@ -192,7 +200,7 @@ async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> No
             )
     primaries = {node.id for node in cluster.view.primaries}
     for node in cluster.view.replicas:
-        is_orphan = node.line.primary_id not in primaries
+        is_orphan = node.entry.primary_id not in primaries
         slots = [each.slot for each in repairs if each.is_unused or (is_orphan and unowned >> each.slot & 1)]
         counts = await keys_to_move(cluster, node.id, slots) if node.keys or "db0" in info[node.id] else []
         if held := bits_of(slot for slot, keys in zip(slots, counts, strict=False) if keys):
@@ -212,8 +220,8 @@ async def claim_unused(cluster: Cluster, repairs: Sequence[Repair]) -> list[Repa
     has slots.
     """
     known = 0
-    for line in chain.from_iterable(node.view for node in cluster.view.nodes):
-        known |= line.slot_bits
+    for entry in chain.from_iterable(node.view for node in cluster.view.nodes):
+        known |= entry.slot_bits
     simple = {
         each.slot: each.owner
         for each in repairs

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 
 from shoal.cli.errors import CliError
-from shoal.cli.topology.databases import homes_among, keys_by_home_slot
+from shoal.cli.topology.databases import databases_in_slots, keys_by_home_slot
 from shoal.cli.topology.key_counts import KeyCounts
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
@@ -108,16 +108,17 @@ def collect_facts(
     """The facts about each slot that was counted. A node that was replaced counts as its successor."""
     owners = view.owners(among=bits_of(counts))
     successors = successors or {}
-    unreachable = {lost.line.id for lost in view.unreachable} - successors.keys()
+    unreachable = {lost.entry.id for lost in view.unreachable} - successors.keys()
     migrating: dict[int, dict[str, str]] = {}
     importing: dict[int, dict[str, str]] = {}
     for node in view.primaries:
-        for marks, by_slot in ((node.line.migrating, migrating), (node.line.importing, importing)):
+        for marks, by_slot in ((node.entry.migrating, migrating), (node.entry.importing, importing)):
             for slot, peer in marks:
                 by_slot.setdefault(slot, {})[node.id] = successors.get(peer, peer)
     held = {node.id: keys_by_home_slot(node) for node in view.primaries}
     holders = {
-        slot: tuple(node for node in held if held[node][slot]) for slot in homes_among(view, counts).values()
+        slot: tuple(node for node in held if held[node][slot])
+        for slot in databases_in_slots(view, counts).values()
     }
     return [
         SlotFacts(
@@ -133,16 +134,16 @@ def collect_facts(
     ]
 
 
-def slots_in_question(view: Topology) -> list[int]:
+def suspect_slots(view: Topology) -> list[int]:
     """Return the slots that are open or do not have exactly one owner."""
-    marked = {slot for node in view.primaries for slot, _ in (*node.line.migrating, *node.line.importing)}
+    marked = {slot for node in view.primaries for slot, _ in (*node.entry.migrating, *node.entry.importing)}
     return list(slots_of(bits_of(marked) | view.contested_bits | (ALL_SLOTS & ~view.claimed_bits)))
 
 
 def plan_repairs(view: Topology, facts: Iterable[SlotFacts], *, discard_strays: bool = False) -> list[Repair]:
     """Plan a repair for each broken slot, in the order of `facts`."""
     broken = [each for each in facts if not each.is_healthy]
-    epochs = {node.id: node.line.config_epoch for node in view.primaries}
+    epochs = {node.id: node.entry.config_epoch for node in view.primaries}
     ownerless = [each.slot for each in broken if not (each.claimants or each.keys or each.database_holders)]
     spread = spread_slots(ownerless, {node.id: node.slot_count for node in _receivers(view)})
     repairs = []
@@ -174,7 +175,7 @@ def _receivers(view: Topology) -> list[LiveNode]:
 
     With a layout, that includes only one spare for each missing shard. The others become replicas.
     """
-    shards = view.nodes[0].state.get("cluster_layout", "").partition(" ")[0][:5]
+    shards = view.nodes[0].cluster_info.get("cluster_layout", "").partition(" ")[0][:5]
     if not shards.isdecimal():
         return view.primaries
     owners = [node for node in view.primaries if node.slot_count]
@@ -236,7 +237,7 @@ def find_uninformed(view: Topology, repair: Repair) -> str | None:
     It would give up its slots but refuse to mark them as importing, leaving its keys unreachable.
     """
     for node in repair.yielding:
-        known = {line.id for line in view.find(node).view if line.is_primary}
+        known = {entry.id for entry in view.find(node).view if entry.is_primary}
         if repair.owner not in known:
             return node
     return None
@@ -291,10 +292,10 @@ def describe_problem(facts: SlotFacts) -> str:
 def mistaken_views(view: Topology) -> dict[str, dict[int, str]]:
     """For each primary, map the slots whose sole owner it has wrong to the real owner."""
     contested = view.contested_bits
-    owned = {node.id: node.line.slot_bits & ~contested for node in view.primaries}
+    owned = {node.id: node.entry.slot_bits & ~contested for node in view.primaries}
     mistakes: dict[str, dict[int, str]] = {}
     for node in view.primaries:
-        believed = {line.id: line.slot_bits for line in node.view}
+        believed = {entry.id: entry.slot_bits for entry in node.view}
         wrong = {
             slot: owner for owner, bits in owned.items() for slot in slots_of(bits & ~believed.get(owner, 0))
         }

@@ -68,7 +68,7 @@ class Repairer:
         self._options = replace(options, key_by_key=True)  # a broken slot has keys on both nodes
         self._progress = progress
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
-        self._owned = {node.id: node.line.slot_bits for node in cluster.view.primaries}
+        self._owned = {node.id: node.entry.slot_bits for node in cluster.view.primaries}
         self._transactions = SlotTransactions()
         self.failures: dict[int, CliError] = {}
         self.slots_repaired = 0
@@ -85,7 +85,7 @@ class Repairer:
         wanted = repairs
         repairs = self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
-        has_layout = self._cluster.view.nodes[0].keeps_layout
+        has_layout = self._cluster.view.nodes[0].is_self_managing
         await self._assign(await claim_unused(self._cluster, claims) if has_layout else claims)
         if claims:
             await self._wait_until_serving()

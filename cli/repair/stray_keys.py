@@ -45,8 +45,8 @@ async def discard_strays(cluster: Cluster, repair: Repair) -> int:
 
 async def _require_still_stray(owner: Client, slot: int) -> None:
     """Raise CliError if a move has begun since the plan, so that the listed keys may be current ones."""
-    line = (await read_node(owner)).line
-    if not line.slot_bits >> slot & 1 or slot in dict(line.migrating):
+    entry = (await read_node(owner)).entry
+    if not entry.slot_bits >> slot & 1 or slot in dict(entry.migrating):
         raise CliError(f"somebody else is moving slot {slot} from {owner.address}; run this again")
 
 

@@ -30,7 +30,7 @@ def missing_targets(view: Topology) -> dict[str, list[int]]:
     primaries = {node.id for node in view.primaries}
     missing: dict[str, list[int]] = {}
     for node in view.primaries:
-        for slot, target in node.line.migrating:
+        for slot, target in node.entry.migrating:
             if target not in primaries:
                 missing.setdefault(target, []).append(slot)
     return missing
@@ -53,8 +53,8 @@ def find_successors(view: Topology, counts: KeyCounts, shards: Shards) -> dict[s
 
 def _followed(view: Topology, node_id: str) -> set[str]:
     """Return the node's primary according to the other nodes, if it has one."""
-    lines = {line.id: line for node in view.nodes for line in node.view if line.primary_id}
-    followed = lines[node_id].primary_id if node_id in lines else None
+    entries = {entry.id: entry for node in view.nodes for entry in node.view if entry.primary_id}
+    followed = entries[node_id].primary_id if node_id in entries else None
     return {node.id for node in view.primaries if node.id == followed}
 
 
@@ -68,7 +68,7 @@ def _holders(view: Topology, counts: KeyCounts, slots: Iterable[int]) -> set[str
     owners = view.owners()
     wanted = set(slots)
     holders = {node for slot in wanted for node in counts.get(slot, ()) if node not in owners.get(slot, ())}
-    marked = {node.id for node in view.primaries if wanted & {slot for slot, _ in node.line.importing}}
+    marked = {node.id for node in view.primaries if wanted & {slot for slot, _ in node.entry.importing}}
     return holders | marked
 
 

@@ -41,7 +41,7 @@ def most_typical_primary(comparison: Comparison) -> LiveNode:
     minorities = (variant for each in comparison.differences() for variant in each.variants[1:])
     oddities = Counter(node.id for variant in minorities for node in variant.nodes)
     primaries = (node for node in comparison.nodes if node.is_primary)
-    return min(primaries, key=lambda node: (not node.line.ranges, oddities[node.id]))
+    return min(primaries, key=lambda node: (not node.entry.ranges, oddities[node.id]))
 
 
 @dataclass(slots=True)

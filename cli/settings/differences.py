@@ -141,7 +141,7 @@ class Comparison:
             nodes = [
                 node
                 for node in self._writers()
-                if node.is_primary or self._has_on(node.line.primary_id, switch)
+                if node.is_primary or self._has_on(node.entry.primary_id, switch)
                 if name != "appendfsync" or self._has_on(node.id, switch)
             ]
             yield self._directive("persistence", name, nodes)
@@ -152,7 +152,7 @@ class Comparison:
         limited = [node for node in writers if self._has_on(node.id, "maxmemory")]
         shards: dict[str, list[LiveNode]] = {}
         for node in writers:
-            shards.setdefault(node.line.primary_id or node.id, []).append(node)
+            shards.setdefault(node.entry.primary_id or node.id, []).append(node)
         all_have_limit = len(limited) == len(writers)
         must_match = list(shards.values()) if all_have_limit else [writers]
         for nodes in must_match:

@@ -20,7 +20,7 @@ from shoal.cli.topology.views import LiveNode
 
 
 @dataclass(frozen=True, slots=True)
-class Newcomer:
+class NewNode:
     """A connection to a new node. `login` differs from the cluster's until the node has its users."""
 
     link: Client
@@ -28,30 +28,30 @@ class Newcomer:
 
 
 @asynccontextmanager
-async def reach(
+async def connect_to_new_node(
     address: Address, credentials: Credentials, passwords: Sequence[str | None]
-) -> AsyncIterator[Newcomer]:
+) -> AsyncIterator[NewNode]:
     """Log in as on the members, or else as the default user with one of `passwords`. None is no password."""
     newcomer = await _log_in(address, credentials, passwords)
     async with aclosing(newcomer.link):
         yield newcomer
 
 
-async def _log_in(address: Address, credentials: Credentials, passwords: Sequence[str | None]) -> Newcomer:
+async def _log_in(address: Address, credentials: Credentials, passwords: Sequence[str | None]) -> NewNode:
     try:
-        return Newcomer(await connect(address, credentials), credentials)
+        return NewNode(await connect(address, credentials), credentials)
     except ReplyError as refusal:
         for password in passwords:
             login = replace(credentials, user=None, password=password)
             with suppress(ReplyError):
-                return Newcomer(await connect(address, login), login)
+                return NewNode(await connect(address, login), login)
         advice = "If users have changed in memory only, first run CONFIG REWRITE or ACL SAVE on all members."
         raise ReplyError(str(refusal), [f"It needs the cluster's login, or none. {advice}"]) from refusal
 
 
-async def pass_on_settings(
+async def copy_settings(
     cluster: Cluster,
-    new: Newcomer,
+    new: NewNode,
     node: LiveNode,
     primary: LiveNode | None,
     printer: Printer,

@@ -50,14 +50,15 @@ async def save_settings(
     if acl_file and "users" in changed:
         path = os.fsdecode(os.path.join(now.value("dir"), acl_file))
         is_safe = not has_hashes or (keeps_permissions and _is_private(path))
-        problems.append(await _save(link, "ACL SAVE", "" if is_safe else _exposure(path)))
+        problems.append(await _save(link, "ACL SAVE", "" if is_safe else _password_warning(path)))
     if "directives" in changed or not acl_file:
         if not config_file:
             return [*filter(None, problems), "it has no configuration file. Add them to its command line"]
         has_secrets = any(value for name, value in now.directives.items() if is_secret(name))
         obstacle = ""
         if has_secrets or (has_hashes and not acl_file):
-            obstacle = "" if keeps_permissions and _is_private(config_file) else _exposure(config_file)
+            stays_private = keeps_permissions and _is_private(config_file)
+            obstacle = "" if stays_private else _password_warning(config_file)
         if before and not acl_file:
             users_at_start = _own_users(before)
             users_in_file = _users_in(config_file) if is_here else set()
@@ -77,7 +78,7 @@ async def _save(link: Client, command: str, obstacle: str) -> str:
     return f"{obstacle}, and run {command} on it"
 
 
-def _exposure(path: str) -> str:
+def _password_warning(path: str) -> str:
     return f"{path} would hold passwords. Make sure that others cannot read it"
 
 

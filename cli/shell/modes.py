@@ -1,4 +1,4 @@
-"""What `shoal cli` does: run one command, read commands line by line, survey the keys, or load in bulk."""
+"""What `shoal cli` does: run one command, read commands line by line, scan the keys, or load in bulk."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def run_shell(options: Namespace) -> int:
         if options.pipe:
             return shell.pipe()
         if options.scan or options.bigkeys or options.memkeys or options.stat:
-            shell.survey(options)
+            shell.scan_or_stat(options)
         elif command:
             for number in itertools.count() if options.repeat < 0 else range(options.repeat):
                 time.sleep(options.interval if number else 0)
@@ -125,7 +125,7 @@ class Shell:
             except CliError as problem:
                 print_stderr(escape(str(problem)))
 
-    def survey(self, options: Namespace) -> None:
+    def scan_or_stat(self, options: Namespace) -> None:
         """Run --scan, --bigkeys, --memkeys or --stat on all primaries."""
         scan = ("MATCH", options.pattern, "COUNT", options.count)
         with self._session.primaries() as clients:

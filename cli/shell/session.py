@@ -64,14 +64,14 @@ class Session:
         self._has_explained_miss = False
         self.uses_plain_port = False
         self._is_in_transaction = False
-        self._greetings: dict[bytes, Command] = {}
+        self._handshake: dict[bytes, Command] = {}
         password = ask_password("") if options.askpass else options.password
         if password:
-            self._greetings[b"AUTH"] = (
+            self._handshake[b"AUTH"] = (
                 ("AUTH", options.user, password) if options.user else ("AUTH", password)
             )
         if options.resp3:
-            self._greetings[b"HELLO"] = ("HELLO", 3)
+            self._handshake[b"HELLO"] = ("HELLO", 3)
 
     @property
     def prompt(self) -> str:
@@ -98,14 +98,14 @@ class Session:
     def open(self, address: Address | str, timeout: float | None = None) -> BlockingClient:
         """Open another connection with the session's login, protocol and database. The caller closes it."""
         if self._local and isinstance(address, Address):
-            address = _recorded_address(address, self._local)
+            address = _local_address(address, self._local)
         client = self._log_in(address, timeout)
-        if self._local and _is_stranger(client, self._local):
+        if self._local and _is_other_server(client, self._local):
             client.close()
             raise ConnectionLostError(f"node {address} is not running, and another server uses its port")
-        if self.uses_plain_port and (entry := self._plain_address(address)):
+        if self.uses_plain_port and (proxy := self._plain_address(address)):
             client.close()
-            client = self._log_in(entry, timeout)
+            client = self._log_in(proxy, timeout)
         if self._database:
             client.send(("SELECT", self._database))
             if (reply := client.receive()).is_error:
@@ -226,8 +226,8 @@ class Session:
     def _log_in(self, address: Address | str, timeout: float | None) -> BlockingClient:
         """Connect, and repeat the session's AUTH and HELLO."""
         client = BlockingClient(address, timeout=timeout, connect_timeout=self._timeout, tls=self._tls)
-        for name, greeting in sorted(self._greetings.items()):
-            client.send(greeting)
+        for name, command in sorted(self._handshake.items()):
+            client.send(command)
             if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
                 print_stderr(f"{name.decode()} failed: {escape(reply.text)}")
         return client
@@ -263,23 +263,23 @@ class Session:
             self._database = int(command[-1])
             self._has_chosen_database = True
         elif name in (b"AUTH", b"HELLO") and len(command) > 1:
-            self._greetings[name] = command
+            self._handshake[name] = command
         elif name == b"RESET":
             self._database = 0
-            self._greetings = {}
+            self._handshake = {}
 
 
-def _recorded_address(address: Address, local: LocalCluster) -> Address:
+def _local_address(address: Address, local: LocalCluster) -> Address:
     """Replace the hostname that a local node announces. It may resolve only for other machines."""
     if is_ip(address.host) or address.host == local.host or address.port not in local.ports:
         return address
-    outsiders = read_membership(Path(local.directory), local).outsiders
-    if any(outsider.port == address.port for outsider in outsiders):
+    unmanaged = read_membership(Path(local.directory), local).unmanaged
+    if any(member.port == address.port for member in unmanaged):
         return address
     return Address(local.host, address.port)
 
 
-def _is_stranger(client: BlockingClient, local: LocalCluster) -> bool:
+def _is_other_server(client: BlockingClient, local: LocalCluster) -> bool:
     """Whether another server answers on a node's port. Redirects and new connections can lead there."""
     address = client.address
     directory = Path(local.directory)

@@ -25,7 +25,7 @@ Connect = Callable[[Address, float], BlockingClient]
 
 READS_ALL_KEYS = (b"DBSIZE", b"KEYS")
 _ANSWER_SECONDS = 5.0
-_MARKS = 10_000
+_CHECKSUMS = 10_000
 _MAX_CURSOR_DIGITS = 40
 _ALL_NEEDED = "this command needs every shard. See shoal why, or name one node with -p"
 
@@ -61,7 +61,7 @@ _MERGES = {
 
 class Shard(NamedTuple):
     client: BlockingClient
-    line: NodeEntry
+    entry: NodeEntry
     """The primary's own line of CLUSTER NODES."""
 
 
@@ -97,20 +97,21 @@ def _name(command: Sequence[bytes]) -> bytes:
 def _scan(shards: Sequence[Shard], cursor: int, options: Sequence[bytes]) -> Frame:
     """Scan one shard after the other, up to the first that has more keys.
 
-    The cursor holds that shard's number and its own cursor. It also holds a mark of the primaries and their
-    slots, because another node would misread the cursor and skip keys.
+    The cursor holds that shard's number and its own cursor. It also holds a checksum of the primaries and
+    their slots, because another node would misread the cursor and skip keys.
     """
-    mark = zlib.crc32(repr([(shard.line.id, shard.line.ranges) for shard in shards]).encode()) % _MARKS
-    if cursor and cursor % _MARKS != mark:
+    slot_map = [(shard.entry.id, shard.entry.ranges) for shard in shards]
+    checksum = zlib.crc32(repr(slot_map).encode()) % _CHECKSUMS
+    if cursor and cursor % _CHECKSUMS != checksum:
         return Frame("-", b"ERR invalid cursor; after a failover or a reshard, start again with 0")
-    position, first = divmod(cursor // _MARKS, len(shards))
+    position, first = divmod(cursor // _CHECKSUMS, len(shards))
     keys: list[Frame] = []
     cursor = 0
     for number in range(first, len(shards)):
         following, found = shards[number].client.scan_step(b"%d" % position, *options)
         keys += (Frame("$", key) for key in found)
         if position := Frame("$", following).integer:
-            cursor = (position * len(shards) + number) * _MARKS + mark
+            cursor = (position * len(shards) + number) * _CHECKSUMS + checksum
             break
     return Frame("*", items=(Frame("$", b"%d" % cursor), Frame("*", items=tuple(keys))))
 
@@ -123,16 +124,16 @@ def open_shards(seeds: Sequence[Address], connect: Connect) -> Iterator[list[Sha
         for address in _find_primaries(seeds, connect):
             try:
                 client = stack.enter_context(closing(connect(address, _ANSWER_SECONDS)))
-                shards.append(Shard(client, _own_line(client)))
+                shards.append(Shard(client, _own_entry(client)))
             except ConnectionLostError as problem:
                 raise CliError(f"the primary {address} does not answer; {_ALL_NEEDED}") from problem
-        if ranges_to_bits(pair for shard in shards for pair in shard.line.ranges) != ALL_SLOTS:
+        if ranges_to_bits(pair for shard in shards for pair in shard.entry.ranges) != ALL_SLOTS:
             raise CliError(f"some slots have no primary at the moment; {_ALL_NEEDED}")
         for shard in shards:
             shard.client.set_timeout(None)  # KEYS and FLUSHALL may take long
         yield shards
         if any(
-            shard.line.migrating or _own_line(shard.client).ranges != shard.line.ranges for shard in shards
+            shard.entry.migrating or _own_entry(shard.client).ranges != shard.entry.ranges for shard in shards
         ):
             print_stderr("Warning: slots are moving, so the command may have missed keys.")
 
@@ -148,5 +149,5 @@ def _view(client: BlockingClient) -> list[NodeEntry]:
     return parse_cluster_nodes(client.call("CLUSTER", "NODES").text)
 
 
-def _own_line(client: BlockingClient) -> NodeEntry:
-    return next(line for line in _view(client) if line.is_myself)
+def _own_entry(client: BlockingClient) -> NodeEntry:
+    return next(entry for entry in _view(client) if entry.is_myself)

@@ -133,9 +133,9 @@ class Launcher:
     def _send_request(self, launch: Launch, channel: socket.socket) -> None:
         """Ask the launcher to fork. It gets the node's channel, directory and streams as descriptors."""
         with ExitStack() as files:
-            directory = os.open(launch.home, os.O_RDONLY)
+            directory = os.open(launch.node_dir, os.O_RDONLY)
             files.callback(os.close, directory)
-            output = files.enter_context((launch.home / OUTPUT_FILE).open("wb"))
+            output = files.enter_context((launch.node_dir / OUTPUT_FILE).open("wb"))
             stdin = launch.stdin
             if stdin is None:
                 stdin = files.enter_context(open(os.devnull, "rb")).fileno()

@@ -10,9 +10,9 @@ OUTPUT_FILE = "output.log"
 
 
 class Launch(NamedTuple):
-    """How to start one node. It runs in `home`, and its output goes to `OUTPUT_FILE` there."""
+    """How to start one node. It runs in `node_dir`, and its output goes to `OUTPUT_FILE` there."""
 
     arguments: Sequence[str]
-    home: Path
+    node_dir: Path
     stdin: int | None = None
     """A file descriptor for its standard input."""

@@ -70,7 +70,7 @@ class LauncherCache:
         if not is_worthwhile:
             return None
         self.close()
-        self._launcher = Launcher(context.environment, launches[0].home)
+        self._launcher = Launcher(context.environment, launches[0].node_dir)
         self._launcher_context = context
         return self._launcher
 

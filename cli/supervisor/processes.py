@@ -38,14 +38,14 @@ def spawn(
     children: list[Child] = []
     try:
         for launch in launches:
-            with (launch.home / OUTPUT_FILE).open("wb") as output:
+            with (launch.node_dir / OUTPUT_FILE).open("wb") as output:
                 # In a new session, the node does not get Ctrl-C. This process does, and stops it cleanly.
                 child: Child = subprocess.Popen(
                     [*program, *launch.arguments],
                     stdin=subprocess.DEVNULL if launch.stdin is None else launch.stdin,
                     stdout=output,
                     stderr=subprocess.STDOUT,
-                    cwd=launch.home,
+                    cwd=launch.node_dir,
                     env=environment,
                     start_new_session=True,
                 )

@@ -137,7 +137,7 @@ class Actions:
         try:
             if verb in ("stop", "restart"):
                 process.prepare_for_crash()
-                process.shut_down(process.home)
+                process.shut_down(process.node_dir)
             method = getattr(self._group, "kill" if verb == "stop" else verb)
             if isinstance(self._group, Server):
                 method()

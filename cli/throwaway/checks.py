@@ -9,7 +9,7 @@ from argparse import Namespace
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.cli.embedded.rules import Received
+from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.errors import CliError
 from shoal.cli.exploring.baseline import Baseline
 from shoal.cli.exploring.cluster_check import ClusterReport, RefusalFinder
@@ -126,7 +126,8 @@ def _stop_observing(command: Command) -> Run:
     """Fetch what the nodes have seen. The command has exited, so its open connections say nothing."""
     rows, has_ttl = command.request("stop_observing")
     commands = [
-        each._replace(queued=list(map(Received._make, each.queued))) for each in map(Received._make, rows)
+        each._replace(queued=list(map(ReceivedCommand._make, each.queued)))
+        for each in map(ReceivedCommand._make, rows)
     ]
     return Run([Step(each) for each in commands if not each.is_in_script], Observation(commands, has_ttl))
 

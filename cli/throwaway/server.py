@@ -105,13 +105,13 @@ class Throwaway:
         folder = self._folder
         nodes = processes_of(self.group)
         if not (folder / NODES_LINK).exists():
-            (folder / NODES_LINK).symlink_to(nodes[0].home.parent)
+            (folder / NODES_LINK).symlink_to(nodes[0].node_dir.parent)
             socket_file = PRIMARY_SOCKET_FILE if self._uses_primary_endpoint else SOCKET_FILE
             (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / socket_file)
             for node in nodes:
-                node_directory(folder, node.port).symlink_to(node.home)
+                node_directory(folder, node.port).symlink_to(node.node_dir)
         has_shared_port = self._is_plain or self._uses_primary_endpoint
-        record = LocalCluster(
+        state = LocalCluster(
             LOCAL_HOST,
             tuple(node.port for node in nodes),
             self.primaries,
@@ -126,7 +126,7 @@ class Throwaway:
             own_plain_ports=tuple(node.plain_port for node in nodes) if has_shared_port else (),
             has_url_of_database_0=self.database == 0,
         )
-        write_json(folder / STATE_FILE, asdict(record))
+        write_json(folder / STATE_FILE, asdict(state))
 
 
 def _directives(request: Request, folder: Path) -> dict[str, list[str]]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from shoal.cli.console.output import Json
 from shoal.cli.topology.health import Health
-from shoal.cli.topology.liveness import running_unread
+from shoal.cli.topology.liveness import running_but_unreachable
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import Topology
@@ -36,12 +36,12 @@ def advise(view: Topology, health: Health) -> list[Advice]:
     fix = f"shoal fix {view.seed}"
     opened = bits_of(each.slot for each in health.open_slots)
     uncovered = ranges_to_bits(health.uncovered) & ~health.unchecked
-    lost = uncovered & ranges_to_bits(pair for node in view.lost_primaries for pair in node.line.ranges)
+    lost = uncovered & ranges_to_bits(pair for node in view.lost_primaries for pair in node.entry.ranges)
     disputed = view.contested_bits
     for node in view.nodes:
-        believed = {line.id: line.slot_bits for line in node.view}
+        believed = {entry.id: entry.slot_bits for entry in node.view}
         for owner in view.primaries:
-            disputed |= owner.line.slot_bits & ~believed.get(owner.id, 0)
+            disputed |= owner.entry.slot_bits & ~believed.get(owner.id, 0)
     strays = bits_of(health.multiple_owners) & ~opened & ~view.contested_bits & ~uncovered
     found = [
         Advice(
@@ -67,12 +67,12 @@ def advise_on_migration(view: Topology, migration: Migration) -> Advice:
 
     A source that has granted its slots waits for the target, however long that takes.
     """
-    if migration.state == "failover-granted" and migration.target not in running_unread(view):
+    if migration.state == "failover-granted" and migration.target not in running_but_unreachable(view):
         for lost in view.unreachable:
-            if lost.line.id == migration.target:
+            if lost.entry.id == migration.target:
                 problem = f"wait for {lost}. Start it. If its shard is gone for good"
                 return Advice(
-                    migration.slots, problem, f"shoal call {view.seed} CLUSTER FORGET {lost.line.id}"
+                    migration.slots, problem, f"shoal call {view.seed} CLUSTER FORGET {lost.entry.id}"
                 )
     status = ": ".join(filter(None, (migration.state, migration.message)))
     return Advice(migration.slots, f"are moving from {migration.source} to {migration.target} ({status})")

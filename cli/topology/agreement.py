@@ -12,7 +12,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Links
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.peers import PeerAddress, read_peer_addresses
-from shoal.cli.topology.views import NodeEntry, SlotRange, own_line
+from shoal.cli.topology.views import NodeEntry, SlotRange, own_entry
 
 _REPEAT_MEET_SECONDS = 0.3
 Views = Mapping[Address, Sequence[NodeEntry]]
@@ -44,8 +44,10 @@ class GossipNudger:
 
         Each MEET costs a connection. Sent for news that is under way, they would slow a large cluster down.
         """
-        ids = {address: own_line(view).id for address, view in views.items()}
-        pinged = {(line.id, viewer) for viewer, view in views.items() for line in view if line.ping_sent_ms}
+        ids = {address: own_entry(view).id for address, view in views.items()}
+        pinged = {
+            (entry.id, viewer) for viewer, view in views.items() for entry in view if entry.ping_sent_ms
+        }
         stale = {(subject, viewer) for subject, viewer in pairs if (ids[subject], viewer) not in pinged}
         stuck = stale & self._stale
         self._stale = stale
@@ -73,21 +75,21 @@ def views_agree(views: Sequence[Sequence[NodeEntry]], count: int) -> bool:
 
     Pending handshakes are ignored. A duplicate handshake with a known node can last a whole node timeout.
     """
-    shapes = {tuple(sorted(_shape(line) for line in view if line.is_addressable)) for view in views}
+    shapes = {tuple(sorted(_shape(entry) for entry in view if entry.is_addressable)) for view in views}
     return len(shapes) == 1 and all(len(shape) == count for shape in shapes)
 
 
 def find_stale_views(views: Views) -> list[tuple[Address, Address]]:
     """Return the (subject, viewer) pairs in which the viewer has the subject's slots or role wrong."""
-    own_lines = {address: own_line(view) for address, view in views.items()}
-    subjects = {line.id: address for address, line in own_lines.items()}
+    own_entries = {address: own_entry(view) for address, view in views.items()}
+    subjects = {entry.id: address for address, entry in own_entries.items()}
     return [
         (subject, viewer)
         for viewer, view in views.items()
-        for line in view
-        if (subject := subjects.get(line.id)) is not None and _shape(line) != _shape(own_lines[subject])
+        for entry in view
+        if (subject := subjects.get(entry.id)) is not None and _shape(entry) != _shape(own_entries[subject])
     ]
 
 
-def _shape(line: NodeEntry) -> tuple[str, str, tuple[SlotRange, ...]]:
-    return line.id, line.primary_id or "", line.ranges
+def _shape(entry: NodeEntry) -> tuple[str, str, tuple[SlotRange, ...]]:
+    return entry.id, entry.primary_id or "", entry.ranges

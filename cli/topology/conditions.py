@@ -12,7 +12,7 @@ from typing import NamedTuple
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.views import parse_slot_ranges
 
-States = Mapping[str, Mapping[str, str]]
+InfoByNode = Mapping[str, Mapping[str, str]]
 """The fields of INFO and CLUSTER INFO, by node ID."""
 
 _FIELDS = ("name", "stops", "text", "cure", "nodes", "slots", "command")
@@ -59,7 +59,7 @@ CRASH_LOOP = Condition(
 """The condition of a node in `crash_looping`, which only its peers can observe."""
 
 
-def conditions_in(fields: Mapping[str, str]) -> dict[str, Condition]:
+def reported_conditions(fields: Mapping[str, str]) -> dict[str, Condition]:
     """Return a node's conditions by code, causes first."""
     rows = list(_reported_rows(fields))
     if not has_structured_conditions(fields):
@@ -67,15 +67,15 @@ def conditions_in(fields: Mapping[str, str]) -> dict[str, Condition]:
     return {row["name"]: _parse(row) for row in rows}
 
 
-def subjects_of(fields: Mapping[str, str], code: str) -> frozenset[str]:
+def nodes_named_by(fields: Mapping[str, str], code: str) -> frozenset[str]:
     """Return the IDs of the nodes that a condition is about. There are none unless it is active."""
-    condition = conditions_in(fields).get(code)
+    condition = reported_conditions(fields).get(code)
     return condition.nodes if condition else frozenset()
 
 
-def crash_looping(states: States) -> set[str]:
+def crash_looping(states: InfoByNode) -> set[str]:
     """Return the IDs of the nodes that keep restarting, according to any of their peers."""
-    return {node for fields in states.values() for node in subjects_of(fields, "crash-loop")}
+    return {node for fields in states.values() for node in nodes_named_by(fields, "crash-loop")}
 
 
 def has_structured_conditions(fields: Mapping[str, str]) -> bool:

@@ -43,7 +43,7 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
             node = await read_node(link)
         except NotInClusterModeError as problem:
             raise CliError(str(problem), _STANDALONE_ADVICE) from problem
-        if len(node.view) > 1 or node.keys or node.line.ranges:
+        if len(node.view) > 1 or node.keys or node.entry.ranges:
             raise CliError(
                 f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
                 f"{count(node.slot_count, 'slot')} and holds {count(node.keys, 'key')}. Give an unused node, "
@@ -144,9 +144,9 @@ async def _wait_for_agreement(
         elif views_agree(list(views.values()), len(nodes)):
             return
         stale = find_stale_views(views)
-        known = sum(line.is_addressable and not line.is_myself for view in views.values() for line in view)
+        known = sum(entry.is_addressable and not entry.is_myself for view in views.values() for entry in view)
         progress.update("bus links are up to date", known - len(stale), len(nodes) * (len(nodes) - 1))
-        is_meeting = any("handshake" in line.flags for view in views.values() for line in view)
+        is_meeting = any("handshake" in entry.flags for view in views.values() for entry in view)
         if not is_meeting and trio.current_time() >= met_at + _REPEAT_MEET_SECONDS:
             await _repeat_meets(links, nodes, hubs, views)
             met_at = trio.current_time()
@@ -158,7 +158,7 @@ async def _attach_replicas(
     links: Links, views: Views, primaries: Mapping[Address, str]
 ) -> dict[Address, str]:
     """Send CLUSTER REPLICATE to each replica that knows its primary. Return the entries of the others."""
-    ready = [each for each in primaries if any(line.id == primaries[each] for line in views[each])]
+    ready = [each for each in primaries if any(entry.id == primaries[each] for entry in views[each])]
     await for_each(ready, lambda replica: links[replica].call("CLUSTER", "REPLICATE", primaries[replica]))
     return {replica: primary for replica, primary in primaries.items() if replica not in ready}
 
@@ -168,7 +168,7 @@ async def _repeat_meets(
 ) -> None:
     """Repeat each MEET that had no effect, because either side drops a handshake after the node timeout."""
     for address, view in views.items():
-        known = {line.id for line in view}
+        known = {entry.id for entry in view}
         partners = nodes.values() if nodes[address] in hubs else hubs
         unmet = await read_peer_addresses(links[node.address] for node in partners if node.id not in known)
         await _meet(links[address], list(unmet.values()))
@@ -176,8 +176,9 @@ async def _repeat_meets(
 
 def all_vote(nodes: Sequence[LiveNode]) -> bool:
     """Whether these nodes are a cluster in which replicas and witnesses vote too."""
-    shards = sum(bool(node.line.ranges) for node in nodes)
-    return shards < SAFE_PRIMARIES <= len(nodes) and all("cluster_voting" in node.state for node in nodes)
+    shards = sum(bool(node.entry.ranges) for node in nodes)
+    needs_more_voters = shards < SAFE_PRIMARIES <= len(nodes)
+    return needs_more_voters and all("cluster_voting" in node.cluster_info for node in nodes)
 
 
 async def wait_for_voters(links: Sequence[Client]) -> None:
@@ -185,7 +186,7 @@ async def wait_for_voters(links: Sequence[Client]) -> None:
     while all_vote(nodes := await for_each(links, read_node)):
         ids = {node.id for node in nodes}
         if all(
-            node.state["cluster_voting"] == "all" and ids <= node.listed_ids("cluster_voters")
+            node.cluster_info["cluster_voting"] == "all" and ids <= node.listed_ids("cluster_voters")
             for node in nodes
         ):
             return

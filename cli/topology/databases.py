@@ -30,7 +30,7 @@ def name_databases(numbers: Collection[int]) -> str:
     return f"database{'s' * (len(numbers) != 1)} {', '.join(map(str, sorted(numbers)))}"
 
 
-def homes_among(view: Topology, slots: Iterable[int]) -> dict[int, int]:
+def databases_in_slots(view: Topology, slots: Iterable[int]) -> dict[int, int]:
     """Map each whole database whose home is one of these slots to that slot."""
     wanted = set(slots)
     return {number: slot for number in view.whole_databases if (slot := home_slot(number)) in wanted}
@@ -50,7 +50,7 @@ def moving_databases(view: Topology, moves: Iterable[Move]) -> Iterator[str]:
     for move in moves:
         source = view.find(move.source)
         target = view.find(move.target)
-        for number, slot in homes_among(view, move.slots).items():
+        for number, slot in databases_in_slots(view, move.slots).items():
             if keys := source.other_databases.get(number):
                 yield f"Database {number} ({count(keys, 'key')}) moves with slot {slot} to {target.address}."
 

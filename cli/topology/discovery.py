@@ -31,7 +31,7 @@ from shoal.cli.topology.views import (
     Topology,
     TopologyError,
     Unreachable,
-    own_line,
+    own_entry,
     parse_cluster_nodes,
 )
 from shoal.cluster.slots import SLOT_COUNT, home_slot
@@ -55,7 +55,7 @@ class Cluster:
         """The seed, narrowed to one node if its name leads to several."""
         self._endpoint_type: EndpointType | None = None
         self._plain_connections: dict[str, Client] = {}
-        self._home: str | None = None
+        self._database_owner: str | None = None
         """The ID of the primary that has all keys of the selected database. None if they are sharded."""
         self.view = Topology(seed, ())
 
@@ -81,10 +81,10 @@ class Cluster:
                 raise
             first, seed = await self._read_seed()
         self._connections[first.id] = seed
-        others = [line for line in first.view if not line.is_myself and line.is_addressable]
+        others = [entry for entry in first.view if not entry.is_myself and entry.is_addressable]
         endpoints = Endpoints(seed.address, self._endpoint_type or EndpointType.IP)
         candidates = endpoints.candidates(first.view)
-        answers = await for_each(others, lambda line: self._read_other(line, candidates[line.id]))
+        answers = await for_each(others, lambda entry: self._read_other(entry, candidates[entry.id]))
         self.view = Topology(
             self.seed,
             (first, *(answer for answer in answers if isinstance(answer, LiveNode))),
@@ -123,17 +123,17 @@ class Cluster:
 
         With several shards, a database above 0 is served only by the nodes' proxy, the plain port.
         """
-        self._home = None
+        self._database_owner = None
         if (primary := self.view.single_shard) is not None:
             await self.connection(primary.id).select(database)
         elif database:
-            home = self.home_of(database)
-            if home in self._plain_connections and not self._plain_connections[home].is_usable:
-                await self._plain_connections.pop(home).aclose()
-            if home not in self._plain_connections:
-                self._plain_connections[home] = await self._connect_to_plain_port(home)
-            await self._plain_connections[home].select(database)
-            self._home = home
+            owner = self.owner_of_database(database)
+            if owner in self._plain_connections and not self._plain_connections[owner].is_usable:
+                await self._plain_connections.pop(owner).aclose()
+            if owner not in self._plain_connections:
+                self._plain_connections[owner] = await self._connect_to_plain_port(owner)
+            await self._plain_connections[owner].select(database)
+            self._database_owner = owner
 
     async def _connect_to_plain_port(self, node_id: str) -> Client:
         """Connect to a node's plain port. Outside its container, that number may be another server's."""
@@ -152,7 +152,7 @@ class Cluster:
             await link.aclose()
             raise
 
-    def home_of(self, database: int) -> str:
+    def owner_of_database(self, database: int) -> str:
         """Return the ID of the primary that has all keys of a database above 0."""
         slot = home_slot(database)
         if not (owners := self.view.owners(among=1 << slot).get(slot)):
@@ -161,11 +161,13 @@ class Cluster:
 
     def key_owners(self) -> Mapping[int, tuple[str, ...]]:
         """Map each slot to the primaries that claim its keys in the selected database."""
-        return self.view.owners() if self._home is None else dict.fromkeys(range(SLOT_COUNT), (self._home,))
+        if self._database_owner is None:
+            return self.view.owners()
+        return dict.fromkeys(range(SLOT_COUNT), (self._database_owner,))
 
     def key_connection(self, owner: str) -> Client:
         """The connection on which one of the `key_owners` serves the selected database."""
-        return self.connection(owner) if self._home is None else self._plain_connections[owner]
+        return self.connection(owner) if self._database_owner is None else self._plain_connections[owner]
 
     async def has_database(self, database: int) -> bool:
         return database < self.view.databases
@@ -229,14 +231,14 @@ class Cluster:
         if dropped is not None:
             await dropped.aclose()
 
-    async def _read_other(self, line: NodeEntry, candidates: Sequence[Address]) -> LiveNode | Unreachable:
+    async def _read_other(self, entry: NodeEntry, candidates: Sequence[Address]) -> LiveNode | Unreachable:
         """Read a node on its open connection, or else at the first address where it answers with its ID."""
-        if line.id in self._connections:
-            candidates = [self._connections[line.id].address]
+        if entry.id in self._connections:
+            candidates = [self._connections[entry.id].address]
         failures = []
         for address in candidates:
             try:
-                node = await self._read_at(line.id, address)
+                node = await self._read_at(entry.id, address)
             except (ConnectionLostError, ReplyError) as failure:
                 failures.append(str(failure))
             except (NotInClusterModeError, TopologyError) as mismatch:
@@ -244,11 +246,11 @@ class Cluster:
                     raise
                 failures.append(str(mismatch))
             else:
-                self._silent.discard(line.id)
+                self._silent.discard(entry.id)
                 return node
-            await self._drop(line.id)
-        self._silent.add(line.id)
-        return Unreachable(line, " / ".join(failures), candidates[0])
+            await self._drop(entry.id)
+        self._silent.add(entry.id)
+        return Unreachable(entry, " / ".join(failures), candidates[0])
 
     async def _read_at(self, node_id: str, address: Address) -> LiveNode:
         """Read a node, connecting if necessary. Raises TopologyError if another node answers."""
@@ -266,7 +268,7 @@ class Cluster:
 
 async def _leads_to_several(address: Address, view: Sequence[NodeEntry]) -> bool:
     """Whether the host is a name for several nodes, such as that of a Compose service."""
-    hosts = {line.host for line in view if line.port == address.port}
+    hosts = {entry.host for entry in view if entry.port == address.port}
     if is_ip(address.host) or len(hosts) < 2:
         return False
     return len(hosts & await resolve(address.host)) > 1
@@ -307,7 +309,7 @@ async def read_node(connection: Client) -> LiveNode:
             )
         raise nodes
     view = parse_cluster_nodes(expect_text(nodes))
-    myself = own_line(view)
+    myself = own_entry(view)
     state = parse_info_reply(info)
     node = LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view), state)
     return await _count_other_databases(connection, node) if node.databases > 1 else node

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.topology.conditions import States, conditions_in, subjects_of
+from shoal.cli.topology.conditions import InfoByNode, nodes_named_by, reported_conditions
 from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.remedies import (
     LastResort,
@@ -43,17 +43,17 @@ class DurableProblem:
         return self.is_outage or self.cause == "durable-mismatch"
 
 
-def find_durable_problems(view: Topology, states: States) -> Iterator[DurableProblem]:
+def find_durable_problems(view: Topology, states: InfoByNode) -> Iterator[DurableProblem]:
     """Yield each shard's mismatched settings, missing leader and missing replicas."""
     shards: dict[str, list[LiveNode]] = {}
     for node in view.nodes:
         if "role" in states.get(node.id, {}):
-            shards.setdefault(node.line.primary_id or node.id, []).append(node)
+            shards.setdefault(node.entry.primary_id or node.id, []).append(node)
     for nodes in shards.values():
         yield from _disagreement(nodes, states)
         for node in nodes:
             yield from _waiting_for_term(view, node, states[node.id])
-            if node.line.ranges:
+            if node.entry.ranges:
                 yield from _missing_replicas(view, states, node)
 
 
@@ -63,7 +63,7 @@ def needed_replicas(state: Mapping[str, str]) -> int:
     return int(text) if text.isdecimal() and len(text) <= 2 else 0
 
 
-def _disagreement(nodes: Sequence[LiveNode], states: States) -> Iterator[DurableProblem]:
+def _disagreement(nodes: Sequence[LiveNode], states: InfoByNode) -> Iterator[DurableProblem]:
     needed = {node.address: needed_replicas(states[node.id]) for node in nodes}
     if len(set(needed.values())) > 1:
         values = ", ".join(f"{address} has {value}" for address, value in needed.items())
@@ -78,27 +78,27 @@ def _disagreement(nodes: Sequence[LiveNode], states: States) -> Iterator[Durable
 
 def _waiting_for_term(view: Topology, node: LiveNode, state: Mapping[str, str]) -> Iterator[DurableProblem]:
     """Report a node that may not lead, because another one may have newer writes or a quorum is missing."""
-    condition = conditions_in(state).get("no-term")
+    condition = reported_conditions(state).get("no-term")
     if condition is None:
         return
-    lost = down_among(view, condition.nodes) | _lost_keepers(view, state)
+    lost = down_among(view, condition.nodes) | _lost_fencing_voters(view, state)
     names = ", ".join(sorted(lost or condition.nodes)) or "the other nodes"
     yield DurableProblem(
         "durable-waiting",
         _with_addresses(node, f"{node.address} {condition.message}."),
         _with_addresses(node, f"Start or reconnect {names}, with the data files intact."),
-        [node.id, node.line.primary_id or node.id, *sorted(lost)],
+        [node.id, node.entry.primary_id or node.id, *sorted(lost)],
         is_outage=True,
         lost=lost,
     )
 
 
-def _missing_replicas(view: Topology, states: States, node: LiveNode) -> Iterator[DurableProblem]:
+def _missing_replicas(view: Topology, states: InfoByNode, node: LiveNode) -> Iterator[DurableProblem]:
     """Report a primary that lacks a write quorum, or would after one more failure."""
     state = states[node.id]
     needed = needed_replicas(state)
-    replicas = [line.id for line in node.view if line.primary_id == node.id]
-    conditions = conditions_in(state)
+    replicas = [entry.id for entry in node.view if entry.primary_id == node.id]
+    conditions = reported_conditions(state)
     if state.get("durable_status", "ok") not in ("ok", "recovering") and "no-term" not in conditions:
         yield _no_write_quorum(view, states, node, replicas)
     elif needed and len(replicas) <= needed:
@@ -106,22 +106,22 @@ def _missing_replicas(view: Topology, states: States, node: LiveNode) -> Iterato
         yield DurableProblem(
             "durable-no-spare",
             f"The shard of {node.address} has no spare replica, so writes stop when one node fails.",
-            "Give cluster-layout one more replica." if node.keeps_layout else f"Add one: {add}",
+            "Give cluster-layout one more replica." if node.is_self_managing else f"Add one: {add}",
             [node.id],
             is_outage=False,
         )
 
 
 def _no_write_quorum(
-    view: Topology, states: States, node: LiveNode, replicas: Sequence[str]
+    view: Topology, states: InfoByNode, node: LiveNode, replicas: Sequence[str]
 ) -> DurableProblem:
     """Explain why too few replicas confirm a durable primary's writes, and what helps."""
     state = states[node.id]
     needed = needed_replicas(state)
     down = down_among(view, replicas)
-    stalled = subjects_of(state, "stalled-replica")
+    stalled = nodes_named_by(state, "stalled-replica")
     effect = "refuses reads and writes" if state["durable_status"] == "unconfirmed" else "refuses writes"
-    if "stalled-writes" in conditions_in(state):
+    if "stalled-writes" in reported_conditions(state):
         effect = "holds new writes back"
     sentences = [f"{node.address} {effect}, because too few replicas confirm its writes. It needs {needed}."]
     linked = 0
@@ -133,9 +133,9 @@ def _no_write_quorum(
         elif states.get(replica, {}).get("master_link_status") == "up":
             linked += 1
     advice, command = replica_remedy(view, states, node)
-    lost = _lost_keepers(view, state)
+    lost = _lost_fencing_voters(view, state)
     if down and linked >= needed and not node.listed_ids("cluster_keepers"):
-        # Without the voters' metadata to fence lost members, only forgetting them lets others count.
+        # Without a fencing table to fence the lost members, only forgetting them lets others count.
         advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
         lost = down
     return DurableProblem(
@@ -149,16 +149,16 @@ def _no_write_quorum(
     )
 
 
-def _lost_keepers(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
-    """Return the voters that are down, if too few are left to save the metadata that fences nodes."""
-    return down_among(view, subjects_of(state, "no-record-quorum"))
+def _lost_fencing_voters(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
+    """Return the voters that are down, if too few are left to save the table that fences stale nodes."""
+    return down_among(view, nodes_named_by(state, "no-record-quorum"))
 
 
 def _with_addresses(viewer: LiveNode, text: str) -> str:
     """Replace the IDs in a text with the addresses that a node has for them."""
-    for line in viewer.view:
-        if line.is_addressable:
-            text = text.replace(line.id, str(line.address))
+    for entry in viewer.view:
+        if entry.is_addressable:
+            text = text.replace(entry.id, str(entry.address))
     return text
 
 

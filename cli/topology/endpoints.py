@@ -51,31 +51,31 @@ class Endpoints:
     seed: Address
     endpoint_type: EndpointType = EndpointType.IP
 
-    def candidates(self, lines: Collection[NodeEntry]) -> dict[str, list[Address]]:
+    def candidates(self, entries: Collection[NodeEntry]) -> dict[str, list[Address]]:
         """Map each node's ID to the addresses to try, in order.
 
         An endpoint that several nodes share is left out. It may be a load balancer, so a second connection
         could reach another node than the one that was confirmed.
         """
-        sharers = Counter(self._preferred(line) for line in lines if _is_in_service(line))
+        sharers = Counter(self._preferred(entry) for entry in entries if _is_in_service(entry))
         candidates = {}
-        for line in lines:
-            preferred = self._preferred(line)
-            fallback = node_address(line, self.seed)
+        for entry in entries:
+            preferred = self._preferred(entry)
+            fallback = node_address(entry, self.seed)
             if preferred == fallback or sharers[preferred] > 1:
-                candidates[line.id] = [fallback]
+                candidates[entry.id] = [fallback]
             else:
-                candidates[line.id] = [preferred, fallback]
+                candidates[entry.id] = [preferred, fallback]
         return candidates
 
-    def _preferred(self, line: NodeEntry) -> Address:
+    def _preferred(self, entry: NodeEntry) -> Address:
         if self.endpoint_type is EndpointType.UNKNOWN:
-            return Address(self.seed.host, line.port)
-        if self.endpoint_type is EndpointType.HOSTNAME and line.hostname:
-            return Address(line.hostname, line.port)
-        return node_address(line, self.seed)
+            return Address(self.seed.host, entry.port)
+        if self.endpoint_type is EndpointType.HOSTNAME and entry.hostname:
+            return Address(entry.hostname, entry.port)
+        return node_address(entry, self.seed)
 
 
-def _is_in_service(line: NodeEntry) -> bool:
+def _is_in_service(entry: NodeEntry) -> bool:
     """Whether the node still uses its endpoint. A failed one may have passed it on to its replacement."""
-    return line.is_addressable and "fail" not in line.flags
+    return entry.is_addressable and "fail" not in entry.flags

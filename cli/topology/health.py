@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from shoal.cli.console.wording import count
 from shoal.cli.topology.key_counts import KeyCounts
-from shoal.cli.topology.liveness import explain_absence, running_unread
+from shoal.cli.topology.liveness import explain_absence, running_but_unreachable
 from shoal.cli.topology.views import SlotRange, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, ranges_to_bits, slots_of
 
@@ -32,7 +32,7 @@ class Health:
     uncovered: tuple[SlotRange, ...]
     multiple_owners: dict[int, list[str]]
     unreachable: tuple[str, ...]
-    running_unread: tuple[str, ...]
+    running_but_unreachable: tuple[str, ...]
     """The IDs of the nodes that are running, but that the tool could not read."""
     unchecked: int
     """The slot set of those nodes. It is part of `uncovered`, which has all slots that no answer claims."""
@@ -47,21 +47,21 @@ class Health:
         return self.agreed_and_covered and not self.open_slots
 
 
-def check(view: Topology, counts: KeyCounts | None = None) -> Health:
+def check_slots(view: Topology, counts: KeyCounts | None = None) -> Health:
     """Run all checks. With `counts`, also find nodes that hold keys of slots that they do not own."""
     unclaimed = ALL_SLOTS & ~view.claimed_bits
-    running = running_unread(view)
-    running_lines = {line for node in view.nodes for line in node.view if line.id in running}
+    running = running_but_unreachable(view)
+    running_entries = {entry for node in view.nodes for entry in node.view if entry.id in running}
     return Health(
         disagreeing=tuple(_disagreements(view)),
         open_slots=tuple(find_open_slots(view)),
         uncovered=ranges_of(unclaimed),
         multiple_owners=_multiple_owners(view, counts or {}),
         unreachable=tuple(
-            f"{lost} ({lost.line.id[:8]}...): {explain_absence(view, lost)}" for lost in view.unreachable
+            f"{lost} ({lost.entry.id[:8]}...): {explain_absence(view, lost)}" for lost in view.unreachable
         ),
-        running_unread=tuple(sorted(running)),
-        unchecked=unclaimed & ranges_to_bits(pair for line in running_lines for pair in line.ranges),
+        running_but_unreachable=tuple(sorted(running)),
+        unchecked=unclaimed & ranges_to_bits(pair for entry in running_entries for pair in entry.ranges),
     )
 
 
@@ -81,9 +81,9 @@ def find_open_slots(view: Topology) -> list[OpenSlot]:
     """Pair up the marks of sources and targets. The result is sorted by slot."""
     marks: dict[tuple[int, str, str], set[str]] = {}
     for node in view.primaries:
-        for slot, target in node.line.migrating:
+        for slot, target in node.entry.migrating:
             marks.setdefault((slot, node.id, target), set()).add("source")
-        for slot, source in node.line.importing:
+        for slot, source in node.entry.importing:
             marks.setdefault((slot, source, node.id), set()).add("target")
     return [
         OpenSlot(slot, source, target, "source" in ends, "target" in ends)
@@ -102,7 +102,7 @@ def _disagreements(view: Topology) -> list[str]:
     for node in view.nodes:
         if views[node.id] == common:
             continue
-        believed = {line.id: line.slot_bits for line in node.view}
+        believed = {entry.id: entry.slot_bits for entry in node.view}
         differing = 0
         for node_id in expected.keys() | believed.keys():
             differing |= expected.get(node_id, 0) ^ believed.get(node_id, 0)

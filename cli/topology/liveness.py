@@ -34,33 +34,33 @@ def is_refusal(error: str) -> bool:
     return bool(remedy_for_refusal(error) or LOGIN_ERROR.search(error) or "password" in error)
 
 
-def running_unread(view: Topology) -> set[str]:
+def running_but_unreachable(view: Topology) -> set[str]:
     """Return the IDs of the nodes that are running, although the tool could not read them."""
     answering = {node.id for node in view.nodes}
-    unread = (line for node in view.nodes for line in node.view if line.id not in answering)
-    heard = {line.id for line in unread if line.is_heard}
-    return heard | {lost.line.id for lost in view.unreachable if is_refusal(lost.reason)}
+    unread = (entry for node in view.nodes for entry in node.view if entry.id not in answering)
+    heard = {entry.id for entry in unread if entry.is_healthy_peer}
+    return heard | {lost.entry.id for lost in view.unreachable if is_refusal(lost.reason)}
 
 
 def down_among(view: Topology, node_ids: Iterable[str]) -> frozenset[str]:
     """Return those of these nodes that neither the tool nor any other node can reach."""
-    return frozenset(node_ids) - {node.id for node in view.nodes} - running_unread(view)
+    return frozenset(node_ids) - {node.id for node in view.nodes} - running_but_unreachable(view)
 
 
 def explain_absence(view: Topology, lost: Unreachable) -> str:
     """Say why a node was not read, and whether the other nodes still reach it."""
-    if is_refusal(lost.reason) or lost.line.id not in running_unread(view):
+    if is_refusal(lost.reason) or lost.entry.id not in running_but_unreachable(view):
         return lost.reason
     return f"{lost.symptom}. It {_STILL_CONNECTED}."
 
 
 def refuse_if_running(view: Topology, node_ids: Iterable[str]) -> None:
     """Raise CliError if one of these nodes, which a command needs, is running but could not be read."""
-    running = running_unread(view).intersection(node_ids)
+    running = running_but_unreachable(view).intersection(node_ids)
     if not running:
         return
     why = f"See shoal why cluster {view.seed}"
-    lost = next((each for each in view.unreachable if each.line.id in running), None)
+    lost = next((each for each in view.unreachable if each.entry.id in running), None)
     if lost is None:
         raise CliError(f"node {min(running)} {_STILL_CONNECTED}", [f"{view.seed} lacks its address.", why])
     if is_refusal(lost.reason):
@@ -78,4 +78,4 @@ def refuse_if_running(view: Topology, node_ids: Iterable[str]) -> None:
 
 def require_readable_owners(view: Topology) -> None:
     """Raise CliError if slots seem uncovered only because the tool cannot read their primary."""
-    refuse_if_running(view, (lost.line.id for lost in view.lost_primaries))
+    refuse_if_running(view, (lost.entry.id for lost in view.lost_primaries))

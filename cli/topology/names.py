@@ -42,11 +42,11 @@ class NodeNames:
         if not self._view:
             async with connected(self._seed, self._credentials) as seed:
                 self._view = (await read_node(seed)).view
-        if any(address in line.listed_addresses for line in self._view):
+        if any(address in entry.listed_addresses for entry in self._view):
             return str(address)
 
         resolved = {Address(ip, address.port) for ip in await resolve(address.host)}
-        listed = sorted(resolved.intersection(line.address for line in self._view))
+        listed = sorted(resolved.intersection(entry.address for entry in self._view))
         if len(listed) > 1:
             raise CliError(f"{address} leads to several nodes; give one of {', '.join(map(str, listed))}")
         if listed:
@@ -59,7 +59,7 @@ class NodeNames:
         """Return the ID of the only member that has one of these node-to-node addresses."""
         async with connected(self._seed, self._credentials) as seed:
             peers = await read_peers(seed)
-        ids = [line.id for line in peers if line.is_addressable and line.address in addresses]
+        ids = [entry.id for entry in peers if entry.is_addressable and entry.address in addresses]
         return ids[0] if len(ids) == 1 else None
 
     async def _ask_for_id(self, address: Address) -> str | None:
@@ -67,7 +67,7 @@ class NodeNames:
         with suppress(CliError):
             async with connected(address, self._credentials) as link:
                 node = await read_node(link)
-            if any(line.id == node.id for line in self._view):
+            if any(entry.id == node.id for entry in self._view):
                 return node.id
         return None
 

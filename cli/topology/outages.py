@@ -13,7 +13,13 @@ import trio
 from shoal.cli.console.output import Json
 from shoal.cli.errors import CliError
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.conditions import CRASH_LOOP, Condition, States, conditions_in, crash_looping
+from shoal.cli.topology.conditions import (
+    CRASH_LOOP,
+    Condition,
+    InfoByNode,
+    crash_looping,
+    reported_conditions,
+)
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.readiness import read_state
@@ -32,10 +38,10 @@ class Outage(NamedTuple):
         return f"{self.condition.summary(self.primary.address)} See shoal why {self.primary.address}"
 
     def describe(self) -> Json:
-        return {"node": self.primary.id, "cause": self.condition.code, "slots": self.primary.line.ranges}
+        return {"node": self.primary.id, "cause": self.condition.code, "slots": self.primary.entry.ranges}
 
 
-async def read_states(cluster: Cluster) -> States:
+async def read_states(cluster: Cluster) -> InfoByNode:
     """Read the replication state and the conditions of each node that lets this user run INFO."""
     states: dict[str, dict[str, str]] = {}
 
@@ -48,21 +54,21 @@ async def read_states(cluster: Cluster) -> States:
     return states
 
 
-def find_outages(view: Topology, states: States) -> list[Outage]:
+def find_outages(view: Topology, states: InfoByNode) -> list[Outage]:
     """Return the first condition that stops each owner of slots."""
     outages = []
     restarting = crash_looping(states)
     for node in view.primaries:
-        conditions = conditions_in(states.get(node.id, node.state)).values()
+        conditions = reported_conditions(states.get(node.id, node.cluster_info)).values()
         stopping = [condition for condition in conditions if condition.is_outage]
         if node.id in restarting:
             stopping.insert(0, CRASH_LOOP)
-        if node.line.ranges and stopping:
+        if node.entry.ranges and stopping:
             outages.append(Outage(node, stopping[0]))
     return outages
 
 
-async def wait_for_service(cluster: Cluster, seconds: float) -> States:
+async def wait_for_service(cluster: Cluster, seconds: float) -> InfoByNode:
     """Reload the cluster until it has no outage, or the time is up. Return the last states."""
     deadline = trio.current_time() + seconds
     while True:

@@ -18,7 +18,7 @@ from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.views import NodeEntry, own_line, parse_cluster_nodes
+from shoal.cli.topology.views import NodeEntry, own_entry, parse_cluster_nodes
 
 _PEERS = ("CLUSTER", "PEERS")
 _DIRECTIVES = ("cluster-announce-*", "port", "tls-port", "tls-cluster")
@@ -64,11 +64,11 @@ async def read_peer_address(link: Client, *, may_have_moved: bool = False) -> Pe
     if isinstance(nodes_reply, ReplyError):
         raise nodes_reply
     view = parse_cluster_nodes(expect_text(nodes_reply))
-    shown = own_line(view)
+    shown = own_entry(view)
     directives = _parse_directives(config_replies)
 
     if peers := _parse_peers(peers_reply):
-        own = own_line(peers).address
+        own = own_entry(peers).address
     elif any(name.startswith(_CLIENT_ADDRESS_PREFIX) for name in directives):
         own = Address("", _configured_port(directives) or shown.port)
     else:
@@ -105,7 +105,7 @@ async def migration_address(
 
 
 def _address_in(view: Iterable[NodeEntry], node_id: str) -> Address | None:
-    return next((line.address for line in view if line.id == node_id and line.host), None)
+    return next((entry.address for entry in view if entry.id == node_id and entry.host), None)
 
 
 def _parse_peers(reply: Reply) -> list[NodeEntry]:

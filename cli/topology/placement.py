@@ -28,7 +28,7 @@ _FIELDS = ("run_id", "cmdstat_restore-asking", "cmdstat_restore-keys")
 class PrimaryState(NamedTuple):
     """A primary's own line of CLUSTER NODES, and its INFO fields. Those are empty if it refuses INFO."""
 
-    line: NodeEntry
+    entry: NodeEntry
     fields: tuple[str, ...]
 
 
@@ -41,6 +41,6 @@ async def read_placement(cluster: Cluster) -> Placement:
     async def read(node: LiveNode) -> PrimaryState:
         replies = await cluster.connection(node.id).call_many([("INFO", "server"), ("INFO", "commandstats")])
         info = parse_info("".join(text_of(reply) for reply in replies if isinstance(reply, bytes)))
-        return PrimaryState(node.line, tuple(info.get(name, "") for name in _FIELDS))
+        return PrimaryState(node.entry, tuple(info.get(name, "") for name in _FIELDS))
 
     return frozenset(await for_each(cluster.view.primaries, read))

@@ -105,7 +105,7 @@ async def wait_until_ready(links: Links, progress: Progress) -> None:
     # Each nudge shows as a further node in CLUSTER NODES until it is answered.
     deadline = trio.current_time() + _HANDSHAKE_SECONDS
     while trio.current_time() < deadline and any(
-        "handshake" in line.flags for node in nodes for line in node.view
+        "handshake" in entry.flags for node in nodes for entry in node.view
     ):
         await trio.sleep(POLL_SECONDS)
         nodes = await for_each(list(links.values()), read_node)
@@ -130,7 +130,7 @@ async def _find_unlisted(links: Links, nodes: Sequence[LiveNode]) -> list[tuple[
     listed = dict(zip(links, await for_each(list(links.values()), listed_ids), strict=True))
     owners = set().union(*listed.values())
     pairs = []
-    for replica in (node for node in nodes if node.line.primary_id in owners):
+    for replica in (node for node in nodes if node.entry.primary_id in owners):
         viewers = [viewer for viewer, ids in listed.items() if replica.id not in ids]
         if viewers and await can_be_listed(links[replica.address]):
             pairs += [(replica.address, viewer) for viewer in viewers]

@@ -25,7 +25,7 @@ async def are_one_cluster(links: Links) -> bool:
     """Whether every node knows all the others by id, at any address."""
     nodes = await for_each(list(links.values()), read_node)
     everyone = {node.id for node in nodes}
-    return len(nodes) > 1 and all(everyone <= {line.id for line in node.view} for node in nodes)
+    return len(nodes) > 1 and all(everyone <= {entry.id for entry in node.view} for node in nodes)
 
 
 async def read_replacements(links: Links) -> Replacements | None:
@@ -62,7 +62,7 @@ async def make_idle_primaries_replicas(links: Links) -> list[Address]:
     nodes = await for_each(list(links.values()), read_node)
     if (owner := Topology(nodes[0].address, tuple(nodes)).single_shard) is None:
         return []
-    idle = [node.address for node in nodes if node.is_primary and not (node.line.ranges or node.keys)]
+    idle = [node.address for node in nodes if node.is_primary and not (node.entry.ranges or node.keys)]
     for address in idle:
         await links[address].call("CLUSTER", "REPLICATE", owner.id)
     return idle
@@ -104,10 +104,10 @@ def find_disconnected(nodes: Mapping[Address, LiveNode]) -> list[tuple[Address, 
     """
     address_of = {node.id: address for address, node in nodes.items()}
     return [
-        (address, address_of[line.id])
+        (address, address_of[entry.id])
         for address, node in nodes.items()
-        for line in node.view
-        if line.id in address_of
-        and not line.is_myself
-        and (not line.connected or line.host != nodes[address_of[line.id]].line.host)
+        for entry in node.view
+        if entry.id in address_of
+        and not entry.is_myself
+        and (not entry.connected or entry.host != nodes[address_of[entry.id]].entry.host)
     ]

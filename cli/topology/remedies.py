@@ -7,7 +7,7 @@ import shlex
 from typing import NamedTuple
 
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.conditions import States, conditions_in, subjects_of
+from shoal.cli.topology.conditions import InfoByNode, nodes_named_by, reported_conditions
 from shoal.cli.topology.views import LiveNode, Topology
 
 _REPLICA_FIELD = re.compile(r"slave\d+")
@@ -44,18 +44,18 @@ def abandon_lost_nodes(view: Topology, loss: str = "any writes that only they ha
     )
 
 
-def running_spares(view: Topology, states: States) -> list[LiveNode]:
+def running_spares(view: Topology, states: InfoByNode) -> list[LiveNode]:
     """Return the healthy, empty nodes that a self-managing cluster can make replicas."""
     return [
         node
         for node in view.primaries
-        if node.keeps_layout and node.state.get("cluster_leaving") != "1"
-        if not (node.line.ranges or node.keys or view.replicas_of(node.id))
-        if conditions_in(states.get(node.id, {})).keys() <= _NORMAL_FOR_A_SPARE
+        if node.is_self_managing and node.cluster_info.get("cluster_leaving") != "1"
+        if not (node.entry.ranges or node.keys or view.replicas_of(node.id))
+        if reported_conditions(states.get(node.id, {})).keys() <= _NORMAL_FOR_A_SPARE
     ]
 
 
-def replica_remedy(view: Topology, states: States, primary: LiveNode) -> tuple[str, str]:
+def replica_remedy(view: Topology, states: InfoByNode, primary: LiveNode) -> tuple[str, str]:
     """Return the advice and the command, if there is one, that get a primary another working replica.
 
     This asks for a new node only if none is available, and promises none.
@@ -64,15 +64,15 @@ def replica_remedy(view: Topology, states: States, primary: LiveNode) -> tuple[s
     links = (value for name, value in state.items() if _REPLICA_FIELD.fullmatch(name))
     running = {replica.id for replica in view.replicas_of(primary.id)}
     is_syncing = any("state=online" not in link.split(",") for link in links)
-    if is_syncing and running - subjects_of(state, "stalled-replica"):
+    if is_syncing and running - nodes_named_by(state, "stalled-replica"):
         return "Wait: a replica is receiving its full sync.", ""
     reconnect = "Start or reconnect its replicas"
     if running:
         reconnect = "Check its replicas' logs and disks, and the network to its client port"
-    if not primary.keeps_layout:
+    if not primary.is_self_managing:
         add = f"shoal add-node NEW_NODE {primary.address} --primary-id {primary.address}"
         return f"{reconnect}, or add a replica with {add}.", ""
-    if conditions_in(state).keys() & {"no-term", "no-record-quorum"}:
+    if reported_conditions(state).keys() & {"no-term", "no-record-quorum"}:
         return f"{reconnect}. A spare cannot help while the shard waits for missing nodes.", ""
     spares = running_spares(view, states)
     if state.get("cluster_layout_state") == "paused":

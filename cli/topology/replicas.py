@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.topology.conditions import States, conditions_in
+from shoal.cli.topology.conditions import InfoByNode, reported_conditions
 from shoal.cli.topology.views import LiveNode
 
 
-def newest_first(replicas: Sequence[LiveNode], states: States) -> list[LiveNode]:
+def newest_first(replicas: Sequence[LiveNode], states: InfoByNode) -> list[LiveNode]:
     """Sort replicas by their latest write, to choose the one to promote.
 
     `cluster_data_stamp` has the epoch and the time of a node's data. It counts before the replication offset,
     because an AOF restores only the stamp.
     """
-    has_stamps = all("cluster_data_stamp" in node.state for node in replicas if node.keys)
+    has_stamps = all("cluster_data_stamp" in node.cluster_info for node in replicas if node.keys)
 
     def rank(node: LiveNode) -> tuple[bool, bool, tuple[int, int], int, int]:
         state = states[node.id]
-        has_copy = "replica-empty" not in conditions_in(state)  # otherwise its keys are another shard's
-        epoch, _, at_ms = node.state.get("cluster_data_stamp", "").partition("-")
+        has_copy = "replica-empty" not in reported_conditions(state)  # otherwise its keys are another shard's
+        epoch, _, at_ms = node.cluster_info.get("cluster_data_stamp", "").partition("-")
         stamp = (_number(epoch), _number(at_ms)) if has_stamps else (0, 0)
         return has_copy, node.keys > 0, stamp, _number(state.get("slave_repl_offset", "")), node.keys
 

@@ -15,7 +15,7 @@ _DETAILS_SHOWN = 5
 _REDIS_CLI_NOUNS = {"primary": "master", "replica": "slave"}
 
 
-def report(
+def print_check(
     view: Topology, health: Health, printer: Printer, *, show_nodes: bool = True, owners: bool = False
 ) -> None:
     """Print the checks as redis-cli does; with `owners`, also whether a slot is claimed by several nodes."""
@@ -52,7 +52,7 @@ def _report_coverage(health: Health, printer: Printer) -> None:
 
 def _report_open_slots(view: Topology, health: Health, printer: Printer) -> None:
     for node in view.primaries:
-        for state, marks in (("importing", node.line.importing), ("migrating", node.line.migrating)):
+        for state, marks in (("importing", node.entry.importing), ("migrating", node.entry.migrating)):
             if marks:
                 slots = _list_slots([slot for slot, _ in marks], printer)
                 printer.warning(f"Node {node.address} has slots in {state} state {slots}.")
@@ -80,18 +80,18 @@ def _report_owners(health: Health, printer: Printer) -> None:
 
 def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "") -> None:
     """Print a node in redis-cli's format."""
-    role = "primary" if node.line.is_primary else "replica"
+    role = "primary" if node.entry.is_primary else "replica"
     if printer.mimics_redis_cli:
         role = _REDIS_CLI_NOUNS[role]
     initial = role[0].upper()
     slots = _amount(node.slot_count, "slot", printer)
     printer.line(f"{indent}{initial}: {node.id} {node.address}")
-    printer.line(f"{indent}   slots:{format_ranges(node.line.ranges)} ({slots}) {role}")
+    printer.line(f"{indent}   slots:{format_ranges(node.entry.ranges)} ({slots}) {role}")
     replicas = len(view.replicas_of(node.id))
     if node.is_witness:
         printer.line(f"{indent}   witness")
     elif not node.is_primary:
-        printer.line(f"{indent}   replicates {node.line.primary_id or 'an unknown node'}")
+        printer.line(f"{indent}   replicates {node.entry.primary_id or 'an unknown node'}")
     elif replicas:
         text = f"{replicas} additional replica(s)" if printer.mimics_redis_cli else count(replicas, "replica")
         printer.line(f"{indent}   {text}")
@@ -124,18 +124,18 @@ def format_ranges(ranges: tuple[SlotRange, ...]) -> str:
     return ",".join(texts)
 
 
-def describe(view: Topology) -> list[Json]:
+def describe_nodes(view: Topology) -> list[Json]:
     """The nodes for `--json`."""
     return [
         {
             "id": node.id,
             "address": str(node.address),
             "role": node.role,
-            "primary_id": node.line.primary_id,
-            "slots": [list(pair) for pair in node.line.ranges],
+            "primary_id": node.entry.primary_id,
+            "slots": [list(pair) for pair in node.entry.ranges],
             "slot_count": node.slot_count,
             "keys": node.keys,
-            "config_epoch": node.line.config_epoch,
+            "config_epoch": node.entry.config_epoch,
         }
         for node in view.nodes
     ]
@@ -153,16 +153,16 @@ def describe_health(health: Health) -> dict[str, Json]:
         ],
         "multiple_owners": {str(slot): list(nodes) for slot, nodes in health.multiple_owners.items()},
         "unreachable": list(health.unreachable),
-        "unreachable_from_here": list(health.running_unread),
+        "unreachable_from_here": list(health.running_but_unreachable),
     }
 
 
 def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode]) -> str:
     """Format a primary's slots, or the address of a replica's primary."""
-    if node.line.is_primary:
-        return format_ranges(node.line.ranges)
-    followed = next((other for other in nodes if other.id == node.line.primary_id), None)
-    return f"of {followed.address}" if followed else f"of {node.line.primary_id}"
+    if node.entry.is_primary:
+        return format_ranges(node.entry.ranges)
+    followed = next((other for other in nodes if other.id == node.entry.primary_id), None)
+    return f"of {followed.address}" if followed else f"of {node.entry.primary_id}"
 
 
 def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:
@@ -170,7 +170,7 @@ def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:
         "id": node.id,
         "address": str(node.address),
         "role": node.role,
-        "primary_id": node.line.primary_id,
-        "slots": [list(pair) for pair in node.line.ranges],
+        "primary_id": node.entry.primary_id,
+        "slots": [list(pair) for pair in node.entry.ranges],
         "pid": pid,
     }

@@ -26,11 +26,11 @@ _COMMANDS_NAMED = 5
 
 def require_directives(nodes: Sequence[LiveNode]) -> None:
     """Raise CliError unless these nodes can be members of one single shard."""
-    needs_votes = len(nodes) >= SAFE_NODES or any("cluster_voting" in node.state for node in nodes)
+    needs_votes = len(nodes) >= SAFE_NODES or any("cluster_voting" in node.cluster_info for node in nodes)
     for node in nodes:
         if not node.has_single_shard_directive:
             raise CliError(f"{node.address} needs cluster-single-shard yes; restart it with that directive")
-        if needs_votes and "cluster_voting" not in node.state:
+        if needs_votes and "cluster_voting" not in node.cluster_info:
             raise CliError(f"{node.address} needs cluster-replicas-vote yes; restart it with that directive")
     first, *others = nodes
     for node in others:
@@ -46,8 +46,8 @@ def failover_warnings(view: Topology) -> Iterator[str]:
     """Why a single shard would not replace its primary by itself."""
     if (primary := view.single_shard) is None:
         return
-    members = [line for line in primary.view if "handshake" not in line.flags]
-    if not any(line.primary_id == primary.id for line in members):
+    members = [entry for entry in primary.view if "handshake" not in entry.flags]
+    if not any(entry.primary_id == primary.id for entry in members):
         yield "This shard has no replica, so nothing can replace its primary."
     elif len(members) < SAFE_NODES:
         yield TWO_NODES
@@ -62,7 +62,7 @@ def growth_facts(view: Topology) -> list[str]:
     """Say whether the application's commands and databases would work with a second shard."""
     calls: Counter[str] = Counter()
     for node in view.nodes:
-        for pair in node.state.get("cluster_cross_slot_calls", "").split(","):
+        for pair in node.cluster_info.get("cluster_cross_slot_calls", "").split(","):
             name, _, number = pair.partition("=")
             if number.isdecimal() and len(number) <= 20:
                 calls[name.upper()] += int(number)

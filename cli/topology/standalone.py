@@ -58,8 +58,8 @@ class StandaloneNode:
         return keys_by_database(self.info)
 
     def as_live_node(self) -> LiveNode:
-        line = standalone_entry(self.address, self.primary)
-        return LiveNode(line, self.address, sum(self.keys.values()), (line,))
+        entry = standalone_entry(self.address, self.primary)
+        return LiveNode(entry, self.address, sum(self.keys.values()), (entry,))
 
 
 async def read_standalone(link: Client) -> StandaloneNode | None:

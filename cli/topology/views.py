@@ -61,7 +61,7 @@ class NodeEntry:
         return [Address(host, self.port) for host in (self.host, self.hostname) if host]
 
     @property
-    def is_heard(self) -> bool:
+    def is_healthy_peer(self) -> bool:
         """Whether the viewer is connected to this node, and does not suspect it."""
         return self.connected and self.is_addressable and not self.flags & {"fail", "fail?"}
 
@@ -86,15 +86,15 @@ class NodeEntry:
 
 def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     """The lines of a CLUSTER NODES reply. Raises TopologyError unless exactly one is `myself`."""
-    lines = [_parse_line(line) for line in text.split("\n") if line.strip()]
-    if sum(line.is_myself for line in lines) != 1:
+    entries = [_parse_line(line) for line in text.split("\n") if line.strip()]
+    if sum(entry.is_myself for entry in entries) != 1:
         raise TopologyError("the server's CLUSTER NODES does not name the server itself")
-    return lines
+    return entries
 
 
-def own_line(view: Iterable[NodeEntry]) -> NodeEntry:
+def own_entry(view: Iterable[NodeEntry]) -> NodeEntry:
     """Return the line in which a view describes the viewer."""
-    return next(line for line in view if line.is_myself)
+    return next(entry for entry in view if entry.is_myself)
 
 
 def _parse_line(line: str) -> NodeEntry:
@@ -209,19 +209,19 @@ def count_slots(ranges: Iterable[SlotRange]) -> int:
 class LiveNode:
     """A reachable node: its own line, the address that the tool dials, its key count and its whole view.
 
-    `state` has the fields of CLUSTER INFO. `other_databases` counts the keys of those above 0 that have any.
+    `other_databases` counts the keys of each database above 0 that has any.
     """
 
-    line: NodeEntry
+    entry: NodeEntry
     address: Address
     keys: int
     view: tuple[NodeEntry, ...]
-    state: Mapping[str, str] = field(default_factory=dict, compare=False)
+    cluster_info: Mapping[str, str] = field(default_factory=dict, compare=False)
     other_databases: Mapping[int, int] = field(default_factory=dict, compare=False)
 
     @property
     def id(self) -> str:
-        return self.line.id
+        return self.entry.id
 
     @property
     def is_primary(self) -> bool:
@@ -229,7 +229,7 @@ class LiveNode:
 
         A witness does not count, although CLUSTER NODES lists it as a primary without slots.
         """
-        return self.line.is_primary and not self.is_witness
+        return self.entry.is_primary and not self.is_witness
 
     @property
     def is_witness(self) -> bool:
@@ -243,47 +243,47 @@ class LiveNode:
 
     @property
     def has_single_shard_directive(self) -> bool:
-        return "cluster_single_shard" in self.state
+        return "cluster_single_shard" in self.cluster_info
 
     @property
-    def keeps_layout(self) -> bool:
+    def is_self_managing(self) -> bool:
         """Whether the node has `cluster-layout`, with which the cluster assigns roles and slots itself."""
-        return bool(self.state.get("cluster_layout"))
+        return bool(self.cluster_info.get("cluster_layout"))
 
     @property
     def sentinel_name(self) -> str:
-        return self.state.get("cluster_sentinel_name", "")
+        return self.cluster_info.get("cluster_sentinel_name", "")
 
     @property
     def databases(self) -> int:
-        return _parse_number(self.state.get("cluster_databases", "")) or 1
+        return _parse_number(self.cluster_info.get("cluster_databases", "")) or 1
 
     @property
     def has_whole_databases(self) -> bool:
-        return self.state.get("cluster_whole_databases") == "1"
+        return self.cluster_info.get("cluster_whole_databases") == "1"
 
     def listed_ids(self, name: str) -> frozenset[str]:
         """The node ids in a field of CLUSTER INFO."""
-        return frozenset(filter(_is_node_id, self.state.get(name, "").split(",")))
+        return frozenset(filter(_is_node_id, self.cluster_info.get(name, "").split(",")))
 
     @property
     def slots(self) -> list[int]:
-        return list(slots_in(self.line.ranges))
+        return list(slots_in(self.entry.ranges))
 
     @property
     def slot_count(self) -> int:
-        return count_slots(self.line.ranges)
+        return count_slots(self.entry.ranges)
 
     def slot_owners(self) -> tuple[tuple[str, tuple[SlotRange, ...]], ...]:
         """This node's slot map, in a form that can be compared between nodes."""
-        return tuple(sorted((line.id, line.ranges) for line in self.view if line.ranges))
+        return tuple(sorted((entry.id, entry.ranges) for entry in self.view if entry.ranges))
 
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
     """A known node that did not reply, and the reason."""
 
-    line: NodeEntry
+    entry: NodeEntry
     reason: str
     address: Address
     """The first address that the tool tried."""
@@ -294,7 +294,7 @@ class Unreachable:
         return self.reason.replace("; is the server running?", "")
 
     def __str__(self) -> str:
-        return str(self.address) if self.line.is_addressable else self.line.id
+        return str(self.address) if self.entry.is_addressable else self.entry.id
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,23 +316,23 @@ class Topology:
         A primary whose replica has taken over does not count, even if some views are stale.
         """
         claimed = self.claimed_bits
-        orphaned = {line.id for node in self.nodes for line in node.view if line.slot_bits & ~claimed}
-        return [lost for lost in self.absent if lost.line.id in orphaned]
+        orphaned = {entry.id for node in self.nodes for entry in node.view if entry.slot_bits & ~claimed}
+        return [lost for lost in self.absent if lost.entry.id in orphaned]
 
     @property
     def absent(self) -> list[Unreachable]:
         """The unreachable and the displaced nodes."""
         reason = "another node has taken its address"
-        return [*self.unreachable, *(Unreachable(line, reason, line.address) for line in self.displaced)]
+        return [*self.unreachable, *(Unreachable(entry, reason, entry.address) for entry in self.displaced)]
 
     @property
     def displaced(self) -> list[NodeEntry]:
         """The nodes at whose address the seed has found another one. They are not among the `unreachable`."""
-        return [line for node in self.nodes[:1] for line in node.view if "noaddr" in line.flags]
+        return [entry for node in self.nodes[:1] for entry in node.view if "noaddr" in entry.flags]
 
     @property
     def replicas(self) -> list[LiveNode]:
-        return [node for node in self.nodes if not node.line.is_primary]
+        return [node for node in self.nodes if not node.entry.is_primary]
 
     @property
     def single_shard(self) -> LiveNode | None:
@@ -355,17 +355,17 @@ class Topology:
     def voter_ids(self) -> frozenset[str]:
         """The nodes that decide about a failover, including those that are down."""
         node = max(self.nodes, key=lambda each: each.slot_count)
-        return node.listed_ids("cluster_voters") or frozenset(line.id for line in node.view if line.ranges)
+        return node.listed_ids("cluster_voters") or frozenset(entry.id for entry in node.view if entry.ranges)
 
     def replicas_of(self, primary_id: str) -> list[LiveNode]:
-        return [node for node in self.replicas if node.line.primary_id == primary_id]
+        return [node for node in self.replicas if node.entry.primary_id == primary_id]
 
     def find(self, text: str) -> LiveNode:
         """As `find_member`, but the node must have answered."""
         node = self.find_member(text)
         if isinstance(node, Unreachable):
             raise CliError(
-                f"node {node} does not answer: {node.symptom}", [f"See shoal why {node.line.id} {self.seed}"]
+                f"node {node} does not answer: {node.symptom}", [f"See shoal why {node.entry.id} {self.seed}"]
             )
         return node
 
@@ -377,13 +377,13 @@ class Topology:
         for node in self.nodes:
             if node.id == text.lower() or str(node.address) == text:
                 return node
-        lines = (line for node in self.nodes for line in node.view)
-        listed = {line.id for line in lines if text in map(str, line.listed_addresses)}
+        entries = (entry for node in self.nodes for entry in node.view)
+        listed = {entry.id for entry in entries if text in map(str, entry.listed_addresses)}
 
         def is_named(member: LiveNode | Unreachable) -> bool:
-            is_prefix = bool(text) and member.line.id.startswith(text.lower())
+            is_prefix = bool(text) and member.entry.id.startswith(text.lower())
             is_address = text in (str(member.address), str(member.address.port))
-            return is_prefix or is_address or member.line.id in listed
+            return is_prefix or is_address or member.entry.id in listed
 
         matches: list[LiveNode | Unreachable] = [node for node in self.nodes if is_named(node)]
         if not matches:
@@ -399,13 +399,13 @@ class Topology:
         if node.is_witness:
             raise CliError(f"{node.address} is a witness, which holds no data; give a primary")
         if not node.is_primary:
-            raise CliError(f"{node.address} is a replica; give its primary, {node.line.primary_id}")
+            raise CliError(f"{node.address} is a replica; give its primary, {node.entry.primary_id}")
         return node
 
     @property
     def claimed_bits(self) -> int:
         """The slot set that at least one primary claims."""
-        return ranges_to_bits(pair for node in self.primaries for pair in node.line.ranges)
+        return ranges_to_bits(pair for node in self.primaries for pair in node.entry.ranges)
 
     @property
     def contested_bits(self) -> int:
@@ -413,15 +413,15 @@ class Topology:
         claimed = 0
         contested = 0
         for node in self.primaries:
-            contested |= claimed & node.line.slot_bits
-            claimed |= node.line.slot_bits
+            contested |= claimed & node.entry.slot_bits
+            claimed |= node.entry.slot_bits
         return contested
 
     def owners(self, among: int = ALL_SLOTS) -> dict[int, tuple[str, ...]]:
         """Map each slot to the ids of the primaries that claim it. A healthy cluster has one per slot."""
         owners: dict[int, tuple[str, ...]] = {}
         for node in self.primaries:
-            claims = dict.fromkeys(slots_in(ranges_of(node.line.slot_bits & among)), (node.id,))
+            claims = dict.fromkeys(slots_in(ranges_of(node.entry.slot_bits & among)), (node.id,))
             contested = {slot: (*owners[slot], node.id) for slot in owners.keys() & claims.keys()}
             owners.update(claims)
             owners.update(contested)
@@ -435,6 +435,6 @@ class Topology:
         return min(candidates, key=lambda node: len(self.replicas_of(node.id)))
 
 
-def node_address(line: NodeEntry, reached_at: Address) -> Address:
+def node_address(entry: NodeEntry, reached_at: Address) -> Address:
     """The node's address. If it has no IP yet, use the host at which we reached the seed."""
-    return Address(line.host or reached_at.host, line.port)
+    return Address(entry.host or reached_at.host, entry.port)

@@ -46,7 +46,7 @@ def zone_warnings(view: Topology, zones: Zones) -> Iterator[str]:
     """Name each zone that the cluster could not lose."""
     for primary in view.primaries:
         zone, *others = shard_zones(view, primary, zones)
-        if zone is not None and primary.line.ranges and set(others) <= {zone}:
+        if zone is not None and primary.entry.ranges and set(others) <= {zone}:
             yield f"Zone {zone} holds the whole shard of {primary.address}. Add a replica in another zone."
     voters = view.voter_ids
     held = Counter(zones[node.address] for node in view.nodes if node.id in voters and node.address in zones)

@@ -161,15 +161,16 @@ class _ListChecker:
 
         Walk backwards, and keep the earliest reply that showed the list to be longer.
         """
-        witness: Operation | None = None
+        earliest_proof: Operation | None = None
         for length in reversed(range(len(self._final))):
             for proof in (self._writes.get(self._final[length]), *reads_by_length.get(length + 1, ())):
-                if proof is not None and proof.precedes < (witness.precedes if witness else NEVER):
-                    witness = proof
+                earliest = earliest_proof.precedes if earliest_proof else NEVER
+                if proof is not None and proof.precedes < earliest:
+                    earliest_proof = proof
             for read in reads_by_length.get(length, ()):
-                if witness is not None and witness.precedes <= read.number:
+                if earliest_proof is not None and earliest_proof.precedes <= read.number:
                     detail = f"was read at length {length} after it had grown"
-                    yield self._finding(Anomaly.STALE_READ, detail, read, witness)
+                    yield self._finding(Anomaly.STALE_READ, detail, read, earliest_proof)
 
 
 def _torn_transactions(history: History, final: FinalLists) -> Iterator[Finding]:

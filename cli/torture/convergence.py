@@ -102,9 +102,9 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
             reason = state.get("cluster_layout_obstacle") or state.get("cluster_layout_step")
             raise CliError(f"{name} has not reached the layout: {reason or 'it gives no reason'}")
         node = await read_node(link)
-        if node.line.migrating or node.line.importing:
+        if node.entry.migrating or node.entry.importing:
             raise CliError(f"{name} has open slots")
-        if any(line.is_addressable and line.flags & {"fail", "fail?"} for line in node.view):
+        if any(entry.is_addressable and entry.flags & {"fail", "fail?"} for entry in node.view):
             raise CliError(f"{name} reports a failing node")
         return node
 
@@ -112,7 +112,7 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
     if not views_agree([node.view for node in nodes], len(nodes)):
         raise CliError("the nodes disagree about slots or roles")
     view = Topology(nodes[0].address, tuple(nodes))
-    if not {node.line.primary_id for node in view.replicas} <= {node.id for node in view.primaries}:
+    if not {node.entry.primary_id for node in view.replicas} <= {node.id for node in view.primaries}:
         raise CliError("a replica follows another replica")
     if testbed.settings.self_managing:
         _require_layout(testbed, view)
@@ -121,7 +121,7 @@ async def _read_healthy(testbed: Testbed, links: Links) -> Topology:
 
 def _require_layout(testbed: Testbed, view: Topology) -> None:
     """Raise CliError unless the actual shards match the layout that the nodes claim to have reached."""
-    replicas = [len(view.replicas_of(node.id)) for node in view.primaries if node.line.slot_bits]
+    replicas = [len(view.replicas_of(node.id)) for node in view.primaries if node.entry.slot_bits]
     if len(replicas) != testbed.layout.shards or min(replicas) < testbed.layout.replicas:
         raise CliError(f"the shards have {replicas} replicas, but the layout is {testbed.layout}")
     if any(len(node.view) > len(view.nodes) for node in view.nodes):

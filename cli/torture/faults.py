@@ -48,7 +48,7 @@ class Injection(NamedTuple):
 
 
 def owner_of(view: Topology, slot: int) -> LiveNode:
-    return next(node for node in view.primaries if node.line.slot_bits >> slot & 1)
+    return next(node for node in view.primaries if node.entry.slot_bits >> slot & 1)
 
 
 def prepare(testbed: Testbed, view: Topology, fault: Fault) -> Injection:
@@ -193,8 +193,8 @@ async def _cut(testbed: Testbed, directions: Sequence[Direction], seconds: float
 
 def _prepare_reshard(testbed: Testbed, view: Topology, source: LiveNode, fault: Fault) -> Injection:
     """Prepare the move of a few slots, starting at one that clients use, to another primary."""
-    others = (node for node in view.primaries if node is not source and node.line.slot_bits)
-    targets = sorted(others, key=lambda node: node.line.ranges)
+    others = (node for node in view.primaries if node is not source and node.entry.slot_bits)
+    targets = sorted(others, key=lambda node: node.entry.ranges)
     target = targets[fault.choice % len(targets)]
     slots = tuple(slot for slot in source.slots if 0 <= slot - fault.slot < RESHARD_SLOTS)
     route = " to ".join(testbed.by_port[node.address.port].name for node in (source, target))

@@ -60,7 +60,7 @@ async def stale_replica(testbed: Testbed, primary: Node, replicas: Sequence[Node
         sizes = {path: path.stat().st_size for path in _last_aof_file(replica)}
 
     def lose_recent_writes() -> None:
-        (replica.home / f"{CONFIG_FILE}.boot").unlink(missing_ok=True)  # a power failure voids this note
+        (replica.node_dir / f"{CONFIG_FILE}.boot").unlink(missing_ok=True)  # a power failure voids this note
         for path in _last_aof_file(replica):
             if path in sizes and not is_all_synced:
                 os.truncate(path, sizes[path])
@@ -105,7 +105,7 @@ async def _is_rewriting(link: Client) -> bool:
 
 def _last_aof_file(node: Node) -> list[Path]:
     """The file that the node appends to, if it has one. The names differ only in their number."""
-    return sorted(node.home.glob("*/*.incr.aof"), key=lambda path: (len(path.name), path.name))[-1:]
+    return sorted(node.node_dir.glob("*/*.incr.aof"), key=lambda path: (len(path.name), path.name))[-1:]
 
 
 @contextmanager

@@ -33,8 +33,8 @@ async def measure(node: Node, view: Topology, now: float) -> Footprint:
     """Read the node's memory and descriptors after a fault, for the check for leaks."""
     async with connected(node.address, NO_LOGIN) as link:
         info = parse_info(expect_text(await link.call("INFO", "server", "memory")))
-    (live,) = (each for each in view.nodes if each.line.port == node.announced.port)
-    if live.line.slot_bits:
+    (live,) = (each for each in view.nodes if each.entry.port == node.announced.port)
+    if live.entry.slot_bits:
         role = "primary"
     elif live.is_primary:
         role = "spare"

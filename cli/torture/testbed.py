@@ -40,7 +40,7 @@ class Node:
 
     def __init__(self, number: int, directory: Path, cleanup: ExitStack, *, is_plain: bool) -> None:
         self.name = f"node{number}"
-        self.home = directory / self.name
+        self.node_dir = directory / self.name
         self.source_ip = f"127.0.0.{number + 1}"
         port, bus_port, proxy_port, bus_proxy_port = (reserve_port(cleanup) for _ in range(4))
         self.address = Address(LOCAL_HOST, port)
@@ -58,8 +58,8 @@ class Node:
             "--cluster-announce-bus-port": str(bus_proxy_port),
             "--cluster-enabled": "yes",
             "--cluster-config-file": CONFIG_FILE,
-            "--dir": str(self.home),
-            "--logfile": str(self.home / LOG_FILE),
+            "--dir": str(self.node_dir),
+            "--logfile": str(self.node_dir / LOG_FILE),
             "--daemonize": "no",
         }
         self.workload_address = self.address
@@ -77,11 +77,11 @@ class Node:
 
     def require_running(self) -> None:
         if self.process is not None and (status := self.process.poll()) is not None:
-            raise CliError(f"{self.name} exited unexpectedly with status {status}", log_tail(self.home))
+            raise CliError(f"{self.name} exited unexpectedly with status {status}", log_tail(self.node_dir))
 
     def delete_data(self) -> None:
         """Delete the AOF and the snapshot of a node that is down. It keeps its identity."""
-        for path in self.home.iterdir():
+        for path in self.node_dir.iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
             elif path.name not in (CONFIG_FILE, LOG_FILE, SETTINGS_FILE):
@@ -90,7 +90,7 @@ class Node:
     def wipe(self) -> None:
         """Delete the node's data and identity, as the loss of a volume does."""
         self.delete_data()
-        (self.home / CONFIG_FILE).unlink()
+        (self.node_dir / CONFIG_FILE).unlink()
 
     def end(self) -> None:
         if self.process is not None:
@@ -126,8 +126,8 @@ class Testbed:
         launches = []
         for node in nodes:
             fixed = [word for pair in node.fixed_directives.items() for word in pair]
-            arguments = [str(node.home / SETTINGS_FILE), *self.settings.directives, *fixed]
-            launches.append(Launch(arguments, node.home))
+            arguments = [str(node.node_dir / SETTINGS_FILE), *self.settings.directives, *fixed]
+            launches.append(Launch(arguments, node.node_dir))
         for node, process in zip(nodes, spawn(self.settings.program, launches), strict=True):
             node.process = process
         await for_each(nodes, self._open_proxies)
@@ -135,11 +135,13 @@ class Testbed:
     async def _open_proxies(self, node: Node) -> None:
         """Wait until a started node answers, and then let other nodes reach it."""
         with trio.move_on_after(_START_TIMEOUT) as deadline:
-            while not await _replies(node):
+            while not await _answers_ping(node):
                 node.require_running()
                 await trio.sleep(POLL_SECONDS)
         if deadline.cancelled_caught:
-            raise CliError(f"{node.name} did not start in {_START_TIMEOUT:g} seconds", log_tail(node.home))
+            raise CliError(
+                f"{node.name} did not start in {_START_TIMEOUT:g} seconds", log_tail(node.node_dir)
+            )
         for port, node_port in node.proxies.items():
             self.network.open_proxy(port, node_port, node.source_ip)
 
@@ -208,11 +210,11 @@ def _prepare(node: Node, settings: Settings) -> None:
         directives["cluster-durable-linearizable-reads"] = "yes"
     if settings.maxmemory:
         directives |= {"maxmemory": str(settings.maxmemory), "maxmemory-policy": "volatile-lru"}
-    node.home.mkdir()
-    write_settings(node.home / SETTINGS_FILE, directives)
+    node.node_dir.mkdir()
+    write_settings(node.node_dir / SETTINGS_FILE, directives)
 
 
-async def _replies(node: Node) -> bool:
+async def _answers_ping(node: Node) -> bool:
     """Whether the node answers the PING that `connected` sends."""
     try:
         async with connected(node.address, NO_LOGIN):

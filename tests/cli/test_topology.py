@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address, parse_address
 from shoal.cli.topology.agreement import find_stale_views, views_agree
-from shoal.cli.topology.health import check, find_open_slots
+from shoal.cli.topology.health import check_slots, find_open_slots
 from shoal.cli.topology.views import LiveNode, Topology, TopologyError, parse_cluster_nodes
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
@@ -81,11 +81,11 @@ def test_open_slots_record_which_ends_are_marked() -> None:
 
 
 def test_the_checks_see_disagreement_holes_and_double_owners() -> None:
-    health = check(view_of(SAMPLE, seen_by_b(SAMPLE).replace("5463-16383", "5463-16382")))
+    health = check_slots(view_of(SAMPLE, seen_by_b(SAMPLE).replace("5463-16383", "5463-16382")))
     assert len(health.disagreeing) == 1
     assert health.uncovered == ((16383, 16383),)
     assert not health.multiple_owners
-    doubled = check(
+    doubled = check_slots(
         view_of(SAMPLE, seen_by_b(SAMPLE).replace("connected 5461 5463", "connected 5460-5461 5463"))
     )
     assert list(doubled.multiple_owners) == [5460]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import shoal
-from shoal.cli.embedded.faults import everywhere
+from shoal.cli.embedded.faults import on_all_nodes
 from shoal.cli.embedded.group import reset_between_tests
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.snapshots import all_commands
@@ -112,7 +112,11 @@ def test_the_backup_of_a_cluster_is_a_snapshot_too(tmp_path: Path) -> None:
             with cluster.plain_client(db) as client:
                 assert client.mget("a", "b") == [b"%d" % db] * 2
                 assert len(client.execute_command("FT._LIST")) == db
-    with closing(Rule(None, "record")) as rule, everywhere(rule), shoal.Server(snapshot=tmp_path / "backup"):
+    with (
+        closing(Rule(None, "record")) as rule,
+        on_all_nodes(rule),
+        shoal.Server(snapshot=tmp_path / "backup"),
+    ):
         assert rule.read() == []  # exploring and the cluster check would blame the application
 
 

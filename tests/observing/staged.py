@@ -1,4 +1,4 @@
-"""A cluster of any size that exists only as readings, for what processes cannot show cheaply or on cue."""
+"""A cluster of any size that exists only as reports, for what processes cannot show cheaply or on cue."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.activity import Activity, Counts
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import ClusterPoll, cluster_members
+from shoal.cli.observe.cluster_poll import ClusterPoll, cluster_members
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.timeline import Timeline
 from shoal.cli.topology.views import LiveNode, NodeEntry
 from shoal.cluster.slots import SLOT_COUNT
@@ -43,7 +43,7 @@ class Stage:
         self.fields = dict(FIELDS)
         self.down: set[int] = set()
         self.late: set[int] = set()
-        """These nodes keep their last reading."""
+        """These nodes keep their last report."""
         self.calls, self.errors = Counter(get=1000), Counter()
         """What each primary counts in each round."""
         self.timeline, self._time = Timeline(), time.time()
@@ -80,32 +80,32 @@ class Stage:
             if index in self.late:
                 continue
             refusal = ConnectionLostError(f"cannot connect to {address} (Connection refused)")
-            self._results[address] = refusal if index in self.down else self._reading(index)
-        readings = (each for each in self._results.values() if isinstance(each, NodePoll))
-        root = next(readings, None) or self.survey.root
+            self._results[address] = refusal if index in self.down else self._report(index)
+        reports = (each for each in self._results.values() if isinstance(each, NodeReport))
+        root = next(reports, None) or self.poll.reference
         members = cluster_members(root, self._results)
         for member in members:
             member.is_late = self._ages[member.announced] > 2
-        self.survey = ClusterPoll(root, members, max(self._ages.values()))
+        self.poll = ClusterPoll(root, members, max(self._ages.values()))
 
-    def _reading(self, index: int) -> NodePoll:
+    def _report(self, index: int) -> NodeReport:
         line, address = self.lines[index], self.address(index)
-        reading = NodePoll(
+        report = NodeReport(
             LiveNode(line, address, 1000, tuple(self.lines)), dict(self.fields), self._time, 0, None
         )
-        reading.counts.durations, reading.slow_commands, reading.hot_keys, reading.slot_rates = (
+        report.counts.durations, report.slow_commands, report.hot_keys, report.slot_rates = (
             Counter(),
             [],
             [],
             {},
         )
-        if isinstance(last := self._results.get(address), NodePoll):
+        if isinstance(last := self._results.get(address), NodeReport):
             counts = (
                 Counts(self.calls.copy(), self.calls.copy(), self.errors.copy()) if line.ranges else Counts()
             )
             counts.durations = Counter({(name, 2): calls for name, calls in counts.calls.items()})
-            reading.follow(last, Activity(1, counts))
-        return reading
+            report.continue_from(last, Activity(1, counts))
+        return report
 
 
 def _line(index: int, shards: int) -> NodeEntry:

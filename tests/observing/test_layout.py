@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.cli.diagnosis.layout import unmet_layout
-from shoal.cli.observe.survey import ClusterPoll
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.topology.migrations import Migration
 from shoal.cluster.layout.planning.steps import IS_BUSY
 from shoal.cluster.state.fencing_table import FencingTable
@@ -17,12 +17,12 @@ from tests.observing.staged import Stage
 
 
 def waiting_for(obstacle: str, upgraded: int = 4) -> ClusterPoll:
-    survey = Stage(shards=2).survey
-    for reading in list(survey.live.values())[:upgraded]:
-        reading.fields.update(
+    poll = Stage(shards=2).poll
+    for report in list(poll.live.values())[:upgraded]:
+        report.fields.update(
             cluster_layout="1 1", cluster_layout_state="waiting", cluster_layout_obstacle=obstacle
         )
-    return survey
+    return poll
 
 
 @pytest.mark.parametrize("upgraded", [1, 3])
@@ -34,10 +34,10 @@ def test_the_nodes_of_an_earlier_version_are_named(upgraded):
 
 @pytest.mark.parametrize(("message", "summary"), [("", "on its way"), ("It cannot save", "cannot reach")])
 def test_a_migration_is_progress_unless_something_holds_it_up(message, summary):
-    survey = waiting_for(f"a node {IS_BUSY}")
-    source, target = survey.owners
-    source.reading.migrations = [Migration("name", 1, source.id, target.id, "sending", message, 0, 0)]
-    (finding,) = unmet_layout(survey)
+    poll = waiting_for(f"a node {IS_BUSY}")
+    source, target = poll.owners
+    source.report.migrations = [Migration("name", 1, source.id, target.id, "sending", message, 0, 0)]
+    (finding,) = unmet_layout(poll)
     assert summary in finding.summary
 
 
@@ -55,11 +55,11 @@ def test_missing_keepers_stop_more_than_the_layout():
 
 
 def test_a_full_target_is_also_named_while_the_migration_is_repeated():
-    survey = waiting_for(f"a node {IS_BUSY}")
-    source, target = survey.owners
-    source.reading.migrations = [
+    poll = waiting_for(f"a node {IS_BUSY}")
+    source, target = poll.owners
+    source.report.migrations = [
         Migration("second", 1, source.id, target.id, "sending", "", 0, 0),
         Migration("first", 1, source.id, target.id, "failed", "Ran out of memory (OOM)", 0, 0),
     ]
-    (finding,) = unmet_layout(survey)
+    (finding,) = unmet_layout(poll)
     assert "Raise maxmemory" in finding.advice

@@ -1,4 +1,4 @@
-"""What the live views and the diagnosis make of staged readings."""
+"""What the live views and the diagnosis make of staged reports."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_a_slow_target_does_not_make_moved_slots_look_ownerless(stage):
     hand_over(stage, 100)
     for _ in range(4):
         overview = stage.play()
-        assert stage.survey.uncovered
+        assert stage.poll.uncovered
         assert (overview.state, overview.problems, overview.serving) == ("healthy", [], 16384)
     assert (overview.nodes[0].state, overview.nodes[0].ops) == ("slow to answer", None)
 

@@ -134,13 +134,13 @@ def spawn_forked(
     assert list(program) == own_server(), "another program needs the tool in a process of its own"
     nodes = []
     for each in launches:
-        with open(os.devnull, "rb") as nothing, (each.home / OUTPUT_FILE).open("wb") as output:
+        with open(os.devnull, "rb") as nothing, (each.node_dir / OUTPUT_FILE).open("wb") as output:
             streams = (
                 nothing.fileno() if each.stdin is None else each.stdin,
                 output.fileno(),
                 output.fileno(),
             )
-            nodes.append(_launch([*SHOAL, *each.arguments], each.home, streams, variables))
+            nodes.append(_launch([*SHOAL, *each.arguments], each.node_dir, streams, variables))
             _spawned.append(nodes[-1])
     return nodes
 

@@ -257,7 +257,7 @@ def test_ctrl_c_lets_the_current_batch_finish(scene, journals):
     assert caught.group_contains(KeyboardInterrupt)
     with open_journal(*journals.iterdir()) as journal:
         (entries,) = journal.batches()
-    assert [bool(entry.term) for entry in entries] == [True] * len(KEYS)
+    assert [bool(entry.incarnation) for entry in entries] == [True] * len(KEYS)
 
 
 def test_a_key_that_is_created_anew_after_its_move_does_not_replace_the_moved_value(scene):

@@ -57,12 +57,12 @@ def test_a_leak_is_lasting_growth_that_the_data_do_not_explain(memory, data, des
 def test_only_faults_that_would_kill_the_spared_node_hit_another_shard(spared, kinds):
     settings, nodes = settings_of("--self-managing", "--durable"), [Mock() for _ in range(4)]
     live = [Mock(id=number, address=Mock(port=number)) for number in range(4)]
-    live[0].line.slot_bits, live[2].line.slot_bits = 1, ~1
+    live[0].entry.slot_bits, live[2].entry.slot_bits = 1, ~1
     view = Mock(primaries=live[::2], replicas_of=lambda primary: [live[primary + 1]])
     testbed = Mock(settings=settings, nodes=nodes, by_port=nodes, layout=settings.layouts[0])
     faults = [Fault(kind, 0, 1, False, False, False, 0) for kind in settings.faults if kind != "reshard"]
     assert {each.kind for each in faults if divert(testbed, view, each, nodes[spared]).slot} == kinds
-    live[0].line.slot_bits = ~0
+    live[0].entry.slot_bits = ~0
     diverted = {divert(testbed, view, each, nodes[spared]).kind for each in faults if each.kind in kinds}
     assert diverted == {FaultKind.PAUSE}, "there is no other shard"
 

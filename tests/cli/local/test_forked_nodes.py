@@ -29,7 +29,7 @@ def launches(tmp_path: Path) -> dict[int, Launch]:
         for port in free_ports(2)
     }
     for launch in found.values():
-        launch.home.mkdir()
+        launch.node_dir.mkdir()
     return found
 
 
@@ -84,7 +84,7 @@ def test_each_node_has_its_own_identity_output_and_exit_status(launches, nodes) 
     assert len(run_ids) == 2
     for launch, node in zip(launches.values(), nodes, strict=True):
         assert os.getsid(node.pid) == node.pid
-        assert f"pid={node.pid}," in (launch.home / OUTPUT_FILE).read_text()
+        assert f"pid={node.pid}," in (launch.node_dir / OUTPUT_FILE).read_text()
     first, second = nodes
     launcher = launcher_of(first)
     launcher.terminate()  # as a service manager does to all processes; the statuses must still arrive
@@ -112,14 +112,14 @@ def test_a_broken_installation_is_reported_in_the_output_of_each_node(launches, 
     (tmp_path / "trio.py").write_text("raise ImportError('broken on purpose')")
     children = spawn(own_server(), list(launches.values()), {"PYTHONPATH": str(tmp_path)})
     assert [child.wait() for child in children] == [1, 1]
-    assert all("broken on purpose" in (one.home / OUTPUT_FILE).read_text() for one in launches.values())
+    assert all("broken on purpose" in (one.node_dir / OUTPUT_FILE).read_text() for one in launches.values())
 
 
 @pytest.mark.parametrize("failing", [0, 1])
 def test_no_node_is_left_if_one_cannot_start(launches, tmp_path: Path, failing: int) -> None:
     batch = list(launches.values())
-    (batch[failing].home / OUTPUT_FILE).mkdir()
+    (batch[failing].node_dir / OUTPUT_FILE).mkdir()
     with pytest.raises(IsADirectoryError):
         spawn(own_server(), batch)
-    homes = {str(launch.home) for launch in batch}
+    homes = {str(launch.node_dir) for launch in batch}
     assert [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] in homes] == []

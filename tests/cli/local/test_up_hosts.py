@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.local.hosts import Exposure, choose_host
+from shoal.cli.local.hosts import RemoteAccess, choose_host
 from shoal.cli.local.state import LocalCluster
 from tests.cli.conftest import ask, shoal_process
 from tests.cli.local.local_clusters import local as local
@@ -95,11 +95,11 @@ def test_another_host_leads_to_the_same_nodes_and_data(local, shape):
 @pytest.mark.parametrize("asked", [None, "0.0.0.0"])
 def test_the_wildcard_of_an_earlier_release_stays(asked):
     recorded = LocalCluster("0.0.0.0", (7000,), 1, 0, formed=True)
-    assert choose_host(recorded, asked, Exposure("", is_open=True)) == recorded
+    assert choose_host(recorded, asked, RemoteAccess("", is_open=True)) == recorded
 
 
 def test_a_protected_cluster_and_a_standalone_server_are_reached_through_loopback():
     new = LocalCluster("127.0.0.1", (7000,), 1, 0)
-    assert choose_host(new, "::", Exposure("", is_open=False)) == replace(new, host="::1", bind="::")
+    assert choose_host(new, "::", RemoteAccess("", is_open=False)) == replace(new, host="::1", bind="::")
     alone = replace(new, standalone=True)
-    assert choose_host(alone, "0.0.0.0", Exposure("", is_open=True)) == replace(alone, bind="0.0.0.0")
+    assert choose_host(alone, "0.0.0.0", RemoteAccess("", is_open=True)) == replace(alone, bind="0.0.0.0")

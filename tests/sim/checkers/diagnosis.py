@@ -1,7 +1,7 @@
 """Whenever a slot is not served, `shoal why` for that slot reports a problem.
 
 A slot is not served if a gate refuses writes, or if a write has long been waiting for its confirmation. The
-readings come from the nodes' memory, so that looking changes no run. The liveness phase uses real clients and
+reports come from the nodes' memory, so that looking changes no run. The liveness phase uses real clients and
 the real tools instead.
 """
 
@@ -14,9 +14,9 @@ from shoal.cli.diagnosis.rules import diagnose
 from shoal.cli.diagnosis.subjects import find_subject
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
+from shoal.cli.observe.cluster_poll import ClusterPoll, cluster_members
 from shoal.cli.observe.events import NodeEvent
-from shoal.cli.observe.reading import NodePoll
-from shoal.cli.observe.survey import ClusterPoll, cluster_members
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 from shoal.cluster.reports import cluster_nodes
@@ -50,7 +50,7 @@ def served_slots(node: Node) -> int:
     return node.view.myself.slot_bits & ~(gates.paused_slots if is_late else 0)
 
 
-def read(node: Node) -> NodePoll:
+def read(node: Node) -> NodeReport:
     server, keyspace = node.server, node.server.keyspace
     view = tuple(parse_cluster_nodes(cluster_nodes(node.view).decode()))
     state = parse_info(cluster_info_text(server, node.cluster).decode())
@@ -61,19 +61,21 @@ def read(node: Node) -> NodePoll:
     )
     history = node.cluster.machine.history.since(0)
     events = [NodeEvent(each.note, each.first_ms / 1000, each.last_ms / 1000) for each in history]
-    return NodePoll(live, fields | state, keyspace.steady_ms / 1000, 0, keyspace.now_ms / 1000, events=events)
+    return NodeReport(
+        live, fields | state, keyspace.steady_ms / 1000, 0, keyspace.now_ms / 1000, events=events
+    )
 
 
-def survey_of(nodes: Sequence[Node]) -> ClusterPoll:
+def poll_of(nodes: Sequence[Node]) -> ClusterPoll:
     """As asked at the node that knows most others."""
-    readings = {Address(*node.address): read(node) for node in nodes}
+    reports = {Address(*node.address): read(node) for node in nodes}
     silent = {
         Address(peer.ip, PORT): ConnectionLostError("it did not answer")
         for node in nodes
         for peer in node.view.others()
     }
-    root = max(readings.values(), key=lambda each: len(each.lines))
-    return ClusterPoll(root, cluster_members(root, silent | readings), 0)
+    root = max(reports.values(), key=lambda each: len(each.entries))
+    return ClusterPoll(root, cluster_members(root, silent | reports), 0)
 
 
 class OutagesAreExplained(Checker):
@@ -120,17 +122,17 @@ class OutagesAreExplained(Checker):
 
 def check_named(nodes: Sequence[Node], faulty: Node, fault: str) -> None:
     """Require a finding about a faulty node, unless the cluster has forgotten it."""
-    survey = survey_of([node for node in nodes if node.is_responsive])
-    problems = [each for each in diagnose(survey) if not (each.is_warning or each.cause.startswith("clock"))]
-    if faulty.id in survey.members and not any(faulty.id in each.nodes for each in problems):
+    poll = poll_of([node for node in nodes if node.is_responsive])
+    problems = [each for each in diagnose(poll) if not (each.is_warning or each.cause.startswith("clock"))]
+    if faulty.id in poll.members and not any(faulty.id in each.nodes for each in problems):
         raise Violation(f"the diagnosis does not report the {fault}")
 
 
 def check_explained(nodes: Sequence[Node], unserved: int) -> None:
-    survey = survey_of(nodes)
-    problems = [each for each in diagnose(survey) if not (each.is_warning or each.cause.startswith("clock"))]
-    for slots in (survey.uncovered, *(owner.slots for owner in survey.owners)):
+    poll = poll_of(nodes)
+    problems = [each for each in diagnose(poll) if not (each.is_warning or each.cause.startswith("clock"))]
+    for slots in (poll.uncovered, *(owner.slots for owner in poll.owners)):
         if slots & unserved:
-            subject = find_subject(survey, str(slot := next(slots_of(slots & unserved))), "slot")
-            if not any(subject.is_affected(each, survey) for each in problems):
+            subject = find_subject(poll, str(slot := next(slots_of(slots & unserved))), "slot")
+            if not any(subject.is_affected(each, poll) for each in problems):
                 raise Violation(f"slot {slot} is not served, and the diagnosis names no reason")

@@ -45,7 +45,7 @@ def test_the_checker_notices_a_diagnosis_that_ignores_the_nodes(monkeypatch):
     cluster, _ = catching_up()
     unserved = ALL_SLOTS - sum(map(served_slots, cluster.nodes))
     check_explained(cluster.nodes, unserved)
-    monkeypatch.setattr(rules, "with_node_conditions", lambda survey, findings: findings)
+    monkeypatch.setattr(rules, "with_node_conditions", lambda poll, findings: findings)
     with pytest.raises(Violation, match="names no reason"):
         check_explained(cluster.nodes, unserved)
 

@@ -12,7 +12,7 @@ from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.fields import as_number
 from shoal.cli.observe.slow_log import SlowCommand, Spike
 from shoal.cli.observe.traffic import HotKey
-from shoal.cli.topology.conditions import Condition, conditions_in
+from shoal.cli.topology.conditions import Condition, reported_conditions
 from shoal.cli.topology.endpoints import EndpointType
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry
@@ -26,8 +26,8 @@ _MOVING_COMMANDS = ("migrate", "restore-asking", "cluster|setslot")
 
 
 @dataclass
-class NodePoll:
-    """One poll of a node.
+class NodeReport:
+    """What a node has answered to one poll.
 
     `fields` combines INFO, CLUSTER INFO and a few directives. None means that the node cannot tell.
     """
@@ -60,10 +60,10 @@ class NodePoll:
     forbidden: Sequence[str] = ()
     """The commands that the ACL user may not run, such as SLOWLOG GET."""
     endpoint_type: EndpointType = EndpointType.IP
-    """Only the first reading of the seed has asked for it."""
+    """Only the first report of the seed has it."""
 
-    def follow(self, last: NodePoll, activity: Activity | None) -> None:
-        """Fill in what needs the previous reading of the same process."""
+    def continue_from(self, last: NodeReport, activity: Activity | None) -> None:
+        """Fill in what needs the previous report of the same process."""
         has_same_owners = self.node.slot_owners() == last.node.slot_owners()
         self.owners_changed_at = last.owners_changed_at if has_same_owners else self.time
         self.keys_moved_at = last.keys_moved_at
@@ -78,13 +78,15 @@ class NodePoll:
         return self.fields.get("cluster_enabled") != "0"
 
     @cached_property
-    def lines(self) -> dict[str, NodeEntry]:
-        return {line.id: line for line in self.node.view if line.is_myself or "handshake" not in line.flags}
+    def entries(self) -> dict[str, NodeEntry]:
+        return {
+            entry.id: entry for entry in self.node.view if entry.is_myself or "handshake" not in entry.flags
+        }
 
     @property
     def conditions(self) -> dict[str, Condition]:
         """The node's active conditions, by code."""
-        return conditions_in(self.fields)
+        return reported_conditions(self.fields)
 
     @property
     def has_info(self) -> bool:
@@ -125,28 +127,28 @@ class NodePoll:
         return as_number(self.fields.get(name))
 
     def has_flagged(self, node_id: str, flags: Sequence[str] = ("fail", "fail?")) -> bool:
-        return node_id in self.lines and not self.lines[node_id].flags.isdisjoint(flags)
+        return node_id in self.entries and not self.entries[node_id].flags.isdisjoint(flags)
 
-    def silence(self, node_id: str) -> float:
+    def ping_wait_seconds(self, node_id: str) -> float:
         """For how many seconds a peer has not answered this node's ping."""
-        sent_ms = self.lines[node_id].ping_sent_ms if node_id in self.lines else 0
+        sent_ms = self.entries[node_id].ping_sent_ms if node_id in self.entries else 0
         return (self.clock or self.time) - self.round_trip - sent_ms / 1000 if sent_ms else 0
 
-    def misses(self, node_id: str) -> bool:
+    def gets_no_pong_from(self, node_id: str) -> bool:
         """Whether this node gets no answer from a peer.
 
         FAIL is no proof: the flag can come from other nodes, and it outlasts the failure.
         """
-        return self.silence(node_id) > SILENT_SECONDS or self.has_flagged(node_id, ["fail?"])
+        return self.ping_wait_seconds(node_id) > SILENT_SECONDS or self.has_flagged(node_id, ["fail?"])
 
-    def recent(
+    def recent_event_texts(
         self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS, *, tag: Tag | None = None
     ) -> list[str]:
-        """Return the texts of `recent_notes`, optionally only of those with a tag."""
-        notes = self.recent_notes(kind, node_id, seconds)
+        """Return the texts of `recent_events`, optionally only of those with a tag."""
+        notes = self.recent_events(kind, node_id, seconds)
         return [note.text for note in notes if tag is None or tag in note.tags]
 
-    def recent_notes(self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS) -> list[Note]:
+    def recent_events(self, kind: Kind, node_id: str, seconds: float = CURRENT_SECONDS) -> list[Note]:
         """Return the events about a node that occurred in the last seconds, oldest first."""
         return [
             event.note

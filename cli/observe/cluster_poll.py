@@ -1,0 +1,192 @@
+"""The reports of all nodes, combined into one picture. No I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.addresses import Address
+from shoal.cli.observe.node_report import NodeReport
+from shoal.cli.topology.conditions import InfoByNode
+from shoal.cli.topology.endpoints import Endpoints
+from shoal.cli.topology.migrations import Migration
+from shoal.cli.topology.views import NodeEntry, Topology
+from shoal.cluster.slot_sets import ALL_SLOTS
+
+_NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
+
+Results = Mapping[Address, NodeReport | CliError | None]
+"""What each probe has last found. None means that it has not finished yet."""
+
+
+@dataclass(eq=False)
+class Member:
+    """A known node. Its `report` is None if it has not answered.
+
+    `entry` is its own line of CLUSTER NODES, or else the newest that another node has.
+    """
+
+    entry: NodeEntry
+    announced: Address
+    report: NodeReport | None
+    failure: CliError | None = None
+    """Why it cannot be read at its announced address."""
+    other_node_id: str = ""
+    """The id of another node that answers there."""
+    slots: int = 0
+    is_linked: bool = False
+    """For a standalone server: whether its primary or a replica has a working link to it."""
+    is_late: bool = False
+    """Whether its report is too old to tell what it does now."""
+    is_local: bool = False
+    """Whether `shoal up` runs it."""
+    tried: Sequence[Address] = ()
+    """The candidate addresses at which the node was not found."""
+
+    @property
+    def probed(self) -> list[Address]:
+        """The addresses to read in the next round."""
+        return list(dict.fromkeys((*self.tried, self.announced)))
+
+    @property
+    def id(self) -> str:
+        return self.entry.id
+
+    @property
+    def shard(self) -> str:
+        return self.entry.primary_id or self.id
+
+    def __str__(self) -> str:
+        if self.report is not None:
+            return str(self.report.node.address)
+        return str(self.announced) if self.entry.is_addressable and not self.other_node_id else self.id[:8]
+
+
+class ClusterPoll:
+    """The cluster that `reference` belongs to, or a standalone server with its primary and replicas.
+
+    If no node answers, `reference` is an old report. No result was asked for more than `age` rounds ago.
+    """
+
+    def __init__(self, reference: NodeReport, members: Sequence[Member], age: int) -> None:
+        self.reference = reference
+        self.is_cluster = reference.is_cluster
+        self.age = age
+        self.uncovered = ALL_SLOTS if self.is_cluster else 0
+        for member in sorted(members, key=lambda each: (-each.entry.config_epoch, each.report is None)):
+            member.slots = member.entry.slot_bits & self.uncovered
+            self.uncovered &= ~member.slots
+        self.members = {member.id: member for member in sorted(members, key=lambda each: each.announced)}
+        self.live = {member: member.report for member in self.members.values() if member.report is not None}
+        self.owners = [member for member in self.members.values() if member.slots]
+        self.primaries = (
+            self.owners if self.is_cluster else [each for each in members if each.entry.is_primary]
+        )
+        """The nodes that hold the keys."""
+        self.topology = Topology(reference.node.address, tuple(report.node for report in self.live.values()))
+
+    @property
+    def migrations(self) -> list[Migration]:
+        """The atomic migrations in progress, each as its source reports it."""
+        running: dict[str, Migration] = {}
+        for member, report in self.live.items():
+            for job in report.migrations:
+                if job.is_running and (job.source == member.id or job.name not in running):
+                    running[job.name] = job
+        return list(running.values())
+
+    @property
+    def voters(self) -> list[Member]:
+        """The primaries with slots, unless a small cluster lets all its nodes vote."""
+        if self.reference.fields.get("cluster_voting", "primaries") == "primaries":
+            return self.owners
+        return [
+            member
+            for member in self.members.values()
+            if member.id in self.reference.node.listed_ids("cluster_voters")
+        ]
+
+    @property
+    def is_self_managing(self) -> bool:
+        return self.reference.node.is_self_managing
+
+    @property
+    def states(self) -> InfoByNode:
+        return {member.id: report.fields for member, report in self.live.items()}
+
+    def role_of(self, member: Member) -> str:
+        if member.id in self.reference.node.listed_ids("cluster_witnesses"):
+            return "witness"
+        return "primary" if member.entry.is_primary else "replica"
+
+    def owner_of(self, slot: int) -> Member | None:
+        return next((member for member in self.owners if member.slots >> slot & 1), None)
+
+    def replicas_of(self, primary: Member) -> list[Member]:
+        return [member for member in self.members.values() if member.entry.primary_id == primary.id]
+
+    def peers_of(self, member: Member) -> dict[Member, NodeReport]:
+        """The other nodes that answer and know it."""
+        return {
+            peer: view for peer, view in self.live.items() if peer is not member and member.id in view.entries
+        }
+
+    def with_addresses(self, text: str) -> str:
+        """Replace node ids with addresses."""
+        return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
+
+
+def cluster_members(
+    reference: NodeReport, results: Results, endpoints: Endpoints | None = None
+) -> list[Member]:
+    """The nodes that `reference` and its peers know. Other servers are ignored."""
+    by_id = {each.node.id: each for each in results.values() if isinstance(each, NodeReport)}
+    views = [reference, *(by_id[node_id] for node_id in reference.entries if node_id in by_id)]
+    entries: dict[str, NodeEntry] = {}
+    for entry in (entry for view in views for entry in view.entries.values()):
+        if entry.id not in entries or entry.config_epoch > entries[entry.id].config_epoch:
+            entries[entry.id] = entry
+    for node_id, entry in entries.items():
+        if _has_no_address(entry) and node_id in by_id:
+            entries[node_id] = by_id[node_id].node.entry
+    candidates = (endpoints or Endpoints(reference.node.address)).candidates(entries.values())
+    return [
+        _find_member(entry, by_id.get(entry.id), candidates[entry.id], results) for entry in entries.values()
+    ]
+
+
+def _has_no_address(entry: NodeEntry) -> bool:
+    return "noaddr" in entry.flags and not entry.host
+
+
+def _choose_address(
+    node_id: str, candidates: Sequence[Address], results: Results
+) -> tuple[Address, Sequence[Address]]:
+    """Return the first candidate that leads to the node or is yet to be read, and those that have failed."""
+    for index, address in enumerate(candidates):
+        result = results.get(address)
+        if result is None or (isinstance(result, NodeReport) and result.node.id == node_id):
+            return address, candidates[:index]
+    refusing = (address for address in candidates if isinstance(results[address], ReplyError))
+    return next(refusing, candidates[0]), candidates
+
+
+def _find_member(
+    entry: NodeEntry, report: NodeReport | None, candidates: Sequence[Address], results: Results
+) -> Member:
+    """Combine a node's line of CLUSTER NODES with whatever has answered at its address."""
+    if _has_no_address(entry) and report is None:  # the seed's host would lead to some other node
+        return Member(entry, Address("", entry.port), None)
+    address, tried = _choose_address(entry.id, candidates, results)
+    member = Member(entry if report is None else report.node.entry, address, report, tried=tried)
+    there = results.get(member.announced)
+    if not isinstance(there, NodeReport):
+        member.failure = there
+    elif there.node.id == entry.id:
+        member.report = there
+        member.entry = there.node.entry
+    else:
+        member.other_node_id = there.node.id
+    return member
