@@ -73,7 +73,8 @@ async def run_fix(
     """
     async with _open_for_repair(seed, credentials) as cluster:
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
-        if recovery.sentences and not dry_run:
+        recovers = bool(recovery.sentences) and not dry_run
+        if recovers:
             if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
                 printer.document(_document(cluster.view, check_slots(cluster.view), [], 0))
                 return 1
@@ -91,9 +92,7 @@ async def run_fix(
         _show_plan(cluster.view, repairs, mistaken, printer)
         warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
-            outages = await _check_service(
-                cluster, printer, has_acted=bool(recovery.sentences) and not dry_run
-            )
+            outages = await _check_service(cluster, printer, has_acted=recovers)
             health = check_slots(cluster.view)
             printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
             return 0 if health.sound and not (repairs or outages) else 1
