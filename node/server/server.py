@@ -237,7 +237,7 @@ class Server:
             self.scripts.step_down()
         if self.durable is not None:
             self.durable.step_down()
-        self.keys_in_flight.give_up()
+        self.keys_in_flight.release_all()
         self.pop_log.step_down()
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:

@@ -4,7 +4,11 @@
 - `served_slots` maintains the table of slots that the compiled dispatcher reads.
 - `settings` turns directives into the state machine's settings.
 - `migrate` is the source's side of MIGRATE, and `imported_keys` is the target's.
-- `outage.py` decides how long clients wait for a primary that cannot serve.
+- `home_slots` and `slot_releases` check and answer CLUSTER SETSLOT.
+- `replica_links`, `loading_replicas`, `trial_login` and `host_problems` observe what the machine cannot.
+- `layout_steps` performs the migrations and resets that the layout controller plans.
+- `scan_tickets` lets a SCAN through the proxy survive a failover.
+- `outage` decides how long clients wait for a primary that cannot serve.
 - `single_shard/` serves plain clients and answers as a Sentinel.
 - `peer_links` has the connections to other nodes that the next three use.
 - `migration/` moves whole slots atomically.

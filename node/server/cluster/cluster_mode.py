@@ -1,12 +1,8 @@
 """Connects the cluster state machine to the server.
 
-The machine's effects join the server's own, in order. The runtime performs those that need a socket or the
-disk, and passes the rest to `apply`. So a change of role waits for nodes.conf to be saved, just as a message
-does.
-
-An *effect* is an action that the machine requests. The *gates* are the flags that are checked before a
-command runs. An *open* slot is marked as migrating or importing.
-A *turn* is one iteration of the event loop.
+The machine does no I/O. It returns effects, which are queued with the server's own and performed at the end
+of each turn of the event loop. The runtime performs those that need a socket or the disk, and passes the rest
+to `apply`. So a change of role waits for nodes.conf to be saved, just as a message does.
 """
 
 from __future__ import annotations
@@ -158,7 +154,7 @@ class ClusterMode:
         """Whether the machine has handled an event since the runtime last read its deadline."""
         self.view_version = 0
         """Grows with each step of the machine. What was derived from the view holds until it changes."""
-        self._reports: dict[Hashable, Reply] = {}
+        self._cached_replies: dict[Hashable, Reply] = {}
         self.save_error = ""
         """Why nodes.conf could not be saved the last time."""
         self.save_now: Callable[[], str] = lambda: ""
@@ -170,8 +166,7 @@ class ClusterMode:
         self._health = HealthChanged()
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
-        self._followed: str | None = None
-        """The ID of this node's primary."""
+        self._primary_id: str | None = None
         assert context.gates.served is not None
         self._served_slots = ServedSlots(context.gates.served)
         self.releases = SlotReleases(machine.view, blocked_on_keys.clients)
@@ -206,13 +201,13 @@ class ClusterMode:
 
     def cached_report(self, key: Hashable, build: Callable[[ClusterView], Reply]) -> Reply:
         """Return `build(view)`, encoded once per step. After a failover, all clients ask at once."""
-        if key not in self._reports:
+        if key not in self._cached_replies:
             report = build(self.view)
-            self._reports[key] = Encodable(cache(partial(encode, report)))
-        return self._reports[key]
+            self._cached_replies[key] = Encodable(cache(partial(encode, report)))
+        return self._cached_replies[key]
 
     def step(self, event: Event) -> None:
-        """Pass an event to the machine and queue its effects."""
+        """Pass an event to the machine and queue its effects. A tick also reports the server's state."""
         if self.dropped_message_type is not None and self._is_dropped(event):
             return
         if isinstance(event, Tick):  # before the step, so that nodes.conf has a new id first
@@ -243,9 +238,10 @@ class ClusterMode:
 
     def _step(self, event: Event) -> list[Effect]:
         """Run one step of the machine, refresh what depends on its view, and return its effects."""
-        self.has_stepped = self._is_topology_stale = True
+        self.has_stepped = True
+        self._is_topology_stale = True
         self.view_version += 1
-        self._reports.clear()
+        self._cached_replies.clear()
         keyspace = self._context.keyspace
         was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
@@ -253,7 +249,7 @@ class ClusterMode:
             effects.remove(ResetDataset())
             self._replication.discard_dataset()
             self.has_obsolete_files = True
-        if was_durable != (self.machine.is_durable):
+        if was_durable != self.machine.is_durable:
             self.on_durable_mode_changed()
         if isinstance(event, (Tick, MessageReceived)):
             self._show_layout_in_force()
@@ -274,16 +270,18 @@ class ClusterMode:
 
     def report_progress(self) -> None:
         """Give the machine the current replication progress before its next event."""
-        progress = self._replication.progress(self._followed)
+        progress = self._replication.progress(self._primary_id)
         if progress != self._progress:
             self._progress = progress
             self._context.effects += self._step(progress)
 
     def _report_replicas(self) -> None:
+        """Tell the machine how each replication link progresses, so that it can detect a stalled one."""
         event = observe_replicas(self.view.myself, self._replication.stream, self._context.gates)
         self._context.effects += self._step(event)
 
     def _report_health(self) -> None:
+        """Tell the machine if this node's health has changed, for example with a full disk."""
         if (health := self._health_check()) != self._health:
             self._health = health
             self._context.effects += self._step(health)
@@ -321,7 +319,7 @@ class ClusterMode:
         A source that restarted without the mark would hide the keys on the target.
         """
         slot = request.slot
-        former = self.view.migrating.get(request.slot)
+        former = self.view.migrating.get(slot)
         answer = self._execute(request)
         if error := self.save_now():
             self._execute(SetSlotStable(slot) if former is None else SetSlotMigrating(slot, former.id))
@@ -352,7 +350,10 @@ class ClusterMode:
         effects = self._context.effects
         if effects and type(last := effects[-1]) is PublishToCluster and last.sharded == sharded:
             last.messages.append((channel, message))
-        elif (me := self.view.myself).is_replica or (me.replicas if sharded else len(self.view.nodes) > 1):
+            return
+        me = self.view.myself
+        has_receivers = me.is_replica or (me.replicas if sharded else len(self.view.nodes) > 1)
+        if has_receivers:
             effects.append(PublishToCluster([(channel, message)], sharded))
 
     def relay(self, event: PublishToCluster | MessageReceived) -> None:
@@ -372,24 +373,12 @@ class ClusterMode:
             case PublishToCluster():
                 self.relay(effect)
             case TopologyChanged() | ClusterStateChanged():
-                if not self._is_topology_stale:
-                    return  # one update covers all steps of a turn, which may move thousands of slots
-                self._is_topology_stale = False
-                self.update_gates()
-                if not self._context.gates.delays_clients:
-                    self._blocked_on_keys.redirect_clients()
-                self._postponed.retry_soon()
-                self._pubsub.leave_slots(self._is_ours)
-                self._break_watches()
-                self.releases.end_waits()
-                self._publish_sentinel_events()
-                for watcher in self.topology_watchers:
-                    watcher()
+                self._follow_topology()
             case BecomePrimary():
-                self._followed = None
+                self._primary_id = None
                 self._replication.become_primary()
             case FollowPrimary(node, host, port):
-                self._followed = node
+                self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
             case TryLogin() if self.trial_login is not None:
@@ -409,8 +398,24 @@ class ClusterMode:
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
+    def _follow_topology(self) -> None:
+        """Update routing after a change of the view, and redirect or wake the clients that it affects."""
+        if not self._is_topology_stale:
+            return  # one update covers all steps of a turn, which may move thousands of slots
+        self._is_topology_stale = False
+        self.update_gates()
+        if not self._context.gates.delays_clients:
+            self._blocked_on_keys.redirect_clients()
+        self._postponed.retry_soon()
+        self._pubsub.leave_slots(self._is_ours)
+        self._break_watches()
+        self.releases.end_waits()
+        self._publish_sentinel_events()
+        for watcher in self.topology_watchers:
+            watcher()
+
     def update_gates(self) -> None:
-        """Copy the cluster state and the served slots to the gates."""
+        """Copy the cluster state and the served slots to the flags that are checked before each command."""
         view = self.view
         gates = self._context.gates
         gates.cluster_ok = view.state_ok
@@ -453,7 +458,7 @@ class ClusterMode:
         return view.slot_owner[slot] is view.myself.shard_primary or slot in view.importing
 
     def _replicate(self, requests: Sequence[SetSlot]) -> None:
-        """Propagate changes to open slots, unless a replica could not read them and durable mode is off.
+        """Propagate SETSLOT changes, unless a replica could not read them and durable mode is off.
 
         Nothing is sent during a manual failover, when the offset must not advance. No change is missed:
         SETSLOT is paused like a write, and replicas see changes from the bus themselves.
@@ -471,9 +476,9 @@ class ClusterMode:
 
         `is_related` is False if the old and the new dataset are known to have begun separately.
         """
-        self.step(DatasetCopied(self._followed, is_related))
+        self.step(DatasetCopied(self._primary_id, is_related))
         self._replication.provenance.record_shard(self.machine.data_shard)
 
     def open_slots_copied(self, field: bytes) -> None:
-        """Adopt the primary's open slots from the snapshot of a full sync."""
+        """Adopt the primary's migrating and importing slots from the snapshot of a full sync."""
         self.step(open_slot_encoding.parse(field))

@@ -1,12 +1,12 @@
-"""Keeps a whole database with its home slot when an operator moves slots key by key.
+"""Keeps a database above 0 with its home slot when an operator moves slots key by key.
+
+With `cluster-whole-databases`, that one slot routes all keys of the database.
 
 How it arises: tools move the keys that CLUSTER GETKEYSINSLOT lists, which are those of database 0.
 Why it matters: the database would stay on a node that no longer serves it. Nor could it move in parts,
 because its commands may use any of its keys.
 The rule: a home slot opens or changes its owner in this way only while its database is empty. Routing then
 refuses the database's commands until the slot is closed (`cluster/routing.py`).
-
-A *whole database* is one above 0 whose keys all live on one shard, the owner of its *home slot*.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from shoal.node.dataset.types.streams import Stream
 from shoal.node.dataset.types.values import Value
 from shoal.node.server.state.context import ServerContext
 
-REMEMBERED = 4096
+MAX_ARRIVALS = 4096
 
 
 class _Arrival:
@@ -56,6 +56,7 @@ class ImportedKeys(KeyObserver):
             self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:
+        """Note a key that RESTORE has stored in database 0, also on a replica or from the AOF."""
         if not event.database.index and (value := event.database.stored(event.key)) is not None:
             self.record(key_slot(event.key), {event.key: value})
 
@@ -72,10 +73,11 @@ class ImportedKeys(KeyObserver):
             if key in self._by_key:
                 self._forget([key])
             if not isinstance(value, Stream):
-                arrival = self._by_key[key] = _Arrival(slot, closings)
+                arrival = _Arrival(slot, closings)
+                self._by_key[key] = arrival
                 database.watch(key, arrival)
-        if len(self._by_key) > REMEMBERED:
-            self._forget(islice(self._by_key, len(self._by_key) - REMEMBERED))
+        if len(self._by_key) > MAX_ARRIVALS:
+            self._forget(islice(self._by_key, len(self._by_key) - MAX_ARRIVALS))
 
     def are_unchanged(self, slot: int, keys: Iterable[bytes]) -> bool:
         """Whether the slot is still importing and all these keys are unchanged since they arrived."""

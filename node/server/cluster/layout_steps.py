@@ -1,6 +1,6 @@
-"""Starts the migrations and resets with which a self-managing cluster reaches its layout.
+"""Starts the migrations and resets that bring a cluster to the shards and replicas of `cluster-layout`.
 
-The *layout* is the wanted number of shards and replicas. `cluster/layout/controller.py` plans the steps.
+`cluster/layout/controller.py` plans these steps.
 """
 
 from __future__ import annotations
@@ -44,9 +44,11 @@ class LayoutSteps:
         except CommandError as error:
             self._cluster.step(ExportEnded(str(error).removeprefix("ERR ")))
         else:
-            self._migrations.start_export(effect.slots, view.nodes[effect.target]).on_ended = self._report
+            job = self._migrations.start_export(effect.slots, view.nodes[effect.target])
+            job.on_ended = self._report
 
     def _report(self, job: Job) -> None:
+        """Tell the layout controller how its migration has ended."""
         failure = "" if job.state is State.SUCCESS else job.message or "It was cancelled"
         self._cluster.step(ExportEnded(failure))
 

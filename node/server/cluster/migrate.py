@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.addressing import Addressing
 from shoal.cluster.slots import key_slot
+from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.hashes import ExpiringHash
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -97,7 +98,7 @@ class KeysInFlight:
         self._hold_hashes(request, 1)
         self._context.effects.append(request)
 
-    def give_up(self) -> None:
+    def release_all(self) -> None:
         """Release all keys when this node becomes a replica. They will not be deleted on arrival."""
         self._protected.clear()
         self._release(self._context.gates.migrating_keys)
@@ -107,6 +108,7 @@ class KeysInFlight:
         return id(request) in self._protected
 
     def _release(self, keys: Iterable[bytes]) -> None:
+        """Allow writes to these keys again, and serve the clients that are blocked on them."""
         gates = self._context.gates
         gates.migrating_keys = gates.migrating_keys.difference(keys)
         if not gates.migrating_keys:
@@ -131,6 +133,18 @@ class KeysInFlight:
         target = self._context.cluster.view.migrating.get(key_slot(request.keys[0].key))
         return target not in (None, request.towards)
 
+    def _delete(self, database: Database, keys: Sequence[bytes]) -> None:
+        """Delete keys that the target has stored, and propagate that."""
+        are_in_one_slot = self._context.cluster is not None and not self._context.config.cluster_single_shard
+        if are_in_one_slot:
+            gone = database.delete_all(key_slot(keys[0]), keys)
+        else:
+            gone = [key for key in keys if database.delete(key)]
+        for key in gone:
+            database.changed(key, "del")
+        if gone:
+            self._runner.propagation.record_deletion(database.index, *gone)
+
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
         database = request.session.db
@@ -144,15 +158,7 @@ class KeysInFlight:
         elif should_delete and (self._context.gates.pause.failover_until_ms or not held):
             error = error or FAILOVER_ERROR
         elif should_delete:
-            gone = (  # in other clusters, all keys of a command are in one slot
-                database.delete_all(key_slot(restored[0]), restored)
-                if self._context.cluster is not None and not self._context.config.cluster_single_shard
-                else [key for key in restored if database.delete(key)]
-            )
-            for key in gone:
-                database.changed(key, "del")
-            if gone:
-                self._runner.propagation.record_deletion(database.index, *gone)
+            self._delete(database, restored)
         entry = request.session.last_entry
         assert entry is not None
         reply = OK if error is None else self._runner.failed(entry, CommandError(error))

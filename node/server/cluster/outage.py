@@ -2,19 +2,16 @@
 
 How it arises: a replica restarts, or the majority is out of reach for a moment. The primary cannot serve, but
 nobody has replaced it.
-Why it matters: plain clients cope badly with a single failure. A Celery worker stops for good once a few of
-its acknowledgments have failed, unless all its connections close. But clients that wait on a primary which is
-cut off would never reach its successor.
-The rule: a single shard delays commands while the outage is short. After that it closes all connections of
-applications together, as after a demotion. If it answers NOREPLICAS, it does that only once it serves again,
-because a worker that gets this error while it reconnects exits.
+Why it matters: clients without cluster support cope badly with a single failure. A Celery worker stops for
+good once a few of its acknowledgments have failed, unless all its connections close. But clients that wait on
+a primary which is cut off would never reach its successor.
+The rule: with `cluster-single-shard`, the primary delays commands while the outage is short. After that it
+closes all connections of applications together, as after a demotion. If it answers NOREPLICAS, it does that
+only once it serves again, because a worker that gets this error while it reconnects exits.
 Why it ends: an outage is short for a node timeout plus `GRACE_MS`. A primary that is cut off has spent the
 node timeout when it notices, so only `GRACE_MS` is left.
 
 `durable/outage_check.py` picks the commands that wait, also in a cluster of several shards.
-
-A *single shard* is a cluster whose only primary also serves *plain clients*, which have no cluster support.
-The *gates* are the flags that are checked before a command runs.
 """
 
 from __future__ import annotations
@@ -32,7 +29,7 @@ GRACE_MS = 5000
 
 
 class Outage:
-    """Keeps `delays_clients` of the gates up to date."""
+    """Sets the flag `delays_clients`, which makes commands wait instead of failing."""
 
     def __init__(self, context: ServerContext, view: ClusterView, postponed: PostponedCommands) -> None:
         self._context = context
@@ -76,7 +73,8 @@ class Outage:
         gates = self._context.gates
         was_delaying = gates.delays_clients
         seemed_replaced = self.seems_replaced
-        gates.delays_clients = self._measure() and gates.serves_any_slot
+        is_short = self._update_timers()
+        gates.delays_clients = is_short and gates.serves_any_slot
         has_become_long = was_delaying and not gates.delays_clients
         is_newly_replaced = self.seems_replaced and not seemed_replaced
         if has_become_long or is_newly_replaced:
@@ -90,15 +88,19 @@ class Outage:
         gates = self._context.gates
         if self._is_disconnect_deferred and gates.has_refused_command:
             self._disconnect("commands have failed during a long outage")
-        self._since_ms = self._cut_off_since_ms = None
-        gates.delays_clients = self.seems_replaced = self._is_disconnect_deferred = False
+        self._since_ms = None
+        self._cut_off_since_ms = None
+        gates.delays_clients = False
+        self.seems_replaced = False
+        self._is_disconnect_deferred = False
 
     def _disconnect(self, reason: str) -> None:
+        """Close the applications' connections, if this node serves them like a standalone server."""
         if self._context.gates.serves_any_slot:
             self._context.log(Level.WARNING, f"Disconnecting applications: {reason}.")
             self.disconnect_applications()
 
-    def _measure(self) -> bool:
+    def _update_timers(self) -> bool:
         """Update the outage's timers, and return whether it is still short."""
         now_ms = self._context.keyspace.steady_ms
         if self._since_ms is None:

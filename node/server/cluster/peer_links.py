@@ -69,7 +69,8 @@ class PeerLink:
 
     def received(self, data: bytes) -> None:
         """Parse incoming bytes: first the proof of the cluster secret, then login replies, then the rest."""
-        if (proof := self.login.proof).is_pending:
+        proof = self.login.proof
+        if proof.is_pending:
             self._write(proof.receive(data))
             if proof.failure:
                 self.closed(proof.failure)
@@ -96,9 +97,11 @@ class PeerLink:
 
     @property
     def has_room(self) -> bool:
+        """Whether a bulk sender may queue more, or should wait for the socket."""
         return self.unsent_bytes < MAX_UNSENT_BYTES
 
     def send(self, data: bytes) -> None:
+        """Queue commands. They wait until the peer has proved the cluster secret, if there is one."""
         self._write(self.login.proof.send(data))
 
     def _write(self, data: bytes) -> None:

@@ -11,6 +11,7 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 
 
 def observe_replicas(myself: Node, stream: ReplicationStream, gates: Gates) -> ReplicasObserved:
+    """Build the event of each tick: the progress of each link, and whether writes wait for replicas."""
     links = {_node_id(myself, replica): _describe(replica, stream) for replica in stream.attached}
     return ReplicasObserved(links, blocks_writes=gates.lacks_durable_replicas or gates.confirmations_stalled)
 

@@ -16,6 +16,7 @@ class ServedSlots:
     def __init__(self, table: bytearray) -> None:
         self._table = table
         self._sets = (0, 0, 0)
+        """The owned, replicated and leaving slots of the last update."""
 
     def update(self, view: ClusterView, paused: int, exported: int = 0) -> None:
         """Rewrite the entries that have changed.
@@ -27,19 +28,20 @@ class ServedSlots:
         myself = view.myself
         busy = paused | view.migrating_bits | view.importing_bits
         owned = without(myself.slot_bits, busy) if myself.is_primary else 0
-        copied = 0 if myself.is_primary or myself.primary is None else without(myself.primary.slot_bits, busy)
+        primary = None if myself.is_primary else myself.primary
+        replicated = 0 if primary is None else without(primary.slot_bits, busy)
         leaving = owned & exported
         before = self._sets
-        self._sets = (owned, copied, leaving)
+        self._sets = (owned, replicated, leaving)
         if before == self._sets:
             return
-        changed = (owned ^ before[0]) | (copied ^ before[1]) | (leaving ^ before[2])
+        changed = (owned ^ before[0]) | (replicated ^ before[1]) | (leaving ^ before[2])
         highest = changed.bit_length() - 1
         is_single = changed == 1 << highest
         # A later level overrides an earlier one.
         for level, slots in (
             (NOT_SERVED, changed),
-            (SERVED_IF_READONLY, changed & copied),
+            (SERVED_IF_READONLY, changed & replicated),
             (SERVED, changed & owned),
             (SERVED_FOR_READS, changed & leaving),
         ):

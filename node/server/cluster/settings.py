@@ -66,7 +66,8 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     tcp_port = config.cluster_announce_port
     tls_port = config.cluster_announce_tls_port
     if config.tls_port and not (config.port or tls_port):  # cluster-announce-port can only mean the TLS port
-        tcp_port, tls_port = 0, tcp_port
+        tls_port = tcp_port
+        tcp_port = 0
     settings.tcp_port = tcp_port or config.port
     settings.tls_port = tls_port or config.tls_port
     settings.bus_port = config.cluster_announce_bus_port or bus_port_of(config)

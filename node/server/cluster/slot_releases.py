@@ -30,12 +30,14 @@ class SlotReleases:
         self._blocked = blocked
 
     def block(self, session: Session, slot: int) -> None:
+        """Hold the reply to SETSLOT NODE until the slot's release ends or times out."""
         release = self._view.releases[slot]
         wait = _WaitsForRelease(BlockReason.SETSLOT, release.until_ms, slot=slot, target=release.target)
         wait.on_timeout = lambda: self._reply(slot, release.target)
         self._blocked.block(session, wait)
 
     def end_waits(self) -> None:
+        """Reply to the clients whose releases have ended. Call this after a change of the topology."""
         for session in self._blocked.waiting_for(BlockReason.SETSLOT):
             wait = session.blocked
             if isinstance(wait, _WaitsForRelease) and wait.slot not in self._view.releases:

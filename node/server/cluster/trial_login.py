@@ -32,6 +32,7 @@ class TrialLogin:
         self._deadline_ms = 0
 
     def begin(self, effect: TryLogin) -> None:
+        """Connect to the primary and log in as a replica would, unless a trial is under way."""
         if self._link is not None:
             return
         context = self._context

@@ -1,4 +1,4 @@
-"""Derives the health that a node reports to its peers from its *conditions*, such as a full disk.
+"""Derives the health that a node reports to its peers from its conditions, such as a full disk.
 
 If the result has a `why_not_serving`, a primary asks a replica to take over.
 
@@ -37,6 +37,7 @@ def check(conditions: Iterable[Condition], server: ServerParts) -> HealthChanged
 
 
 def delayed(server: ServerParts) -> HealthChanged:
+    """Rate a condition that is expected to pass, such as loading or a pause. It asks for no failover."""
     return HealthChanged(Health.DELAYED)
 
 
@@ -55,8 +56,9 @@ def in_script(server: ServerParts) -> HealthChanged:
 
 
 def hung_disk(server: ServerParts) -> HealthChanged:
-    """A primary hands over, but accepts writes until then. So it keeps serving if all disks hang.
+    """Rate a node whose disk does not respond.
 
+    A primary hands over, but accepts writes until then. So it keeps serving if all disks hang.
     A replica is UNSAVED only once a save has failed. Its peers would note it as outdated in their own
     nodes.conf, and those on hung disks would then stop confirming writes.
     """
@@ -102,7 +104,7 @@ def without_replicas(server: ServerParts) -> HealthChanged:
     assert server.cluster is not None
     machine = server.cluster.machine
     running = sum(node.is_working and not machine.is_broken(node) for node in machine.view.myself.replicas)
-    is_alone = server.gates.cannot_confirm and _is_unlinked(server)
+    is_alone = server.gates.cannot_confirm and _has_no_linked_replica(server)
     if is_alone and running > server.cluster.settings.durable_replicas:
         return _cut_off(server, "no replica can link to it")
     return HEALTHY
@@ -115,10 +117,10 @@ def _cut_off(server: ServerParts, why: str) -> HealthChanged:
     should_serve = view.myself.owns_slots and view.state_ok and view.has_heard_from_majority()
     if not should_serve:
         return HEALTHY
-    return HealthChanged(Health.CUT_OFF, why, has_no_linked_replica=_is_unlinked(server))
+    return HealthChanged(Health.CUT_OFF, why, has_no_linked_replica=_has_no_linked_replica(server))
 
 
-def _is_unlinked(server: ServerParts) -> bool:
+def _has_no_linked_replica(server: ServerParts) -> bool:
     """Whether this primary has no replication link, except to stalled replicas."""
     assert server.cluster is not None
     stalled = server.cluster.machine.stalled_replicas

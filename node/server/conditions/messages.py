@@ -1,11 +1,8 @@
 """The messages and remedies of `table.py` that depend on the node's state.
 
-A *condition* keeps a node from serving. INFO, the log and the readiness probe report the active ones.
-A function for a message returns an empty string while its condition is not active.
-
-A *self-managing* cluster forms itself from seed addresses, and keeps the shards and replicas of
-`cluster-layout`. A *spare* is an empty node that waits for a place in it, and a *witness* only votes. In
-*durable* mode, writes wait for replicas, and a primary must win a Raft-like *term* in its shard.
+Each is about a condition that keeps the node from full service. INFO, the log and the readiness probe report
+the active ones. A message is computed only while its row's `when` holds, and an empty one means that the
+condition is not active.
 """
 
 from __future__ import annotations
@@ -40,7 +37,7 @@ def in_cluster(text: Callable[[ServerParts, ClusterMode], str]) -> Callable[[Ser
 
 @in_cluster
 def outside(server: ServerParts, cluster: ClusterMode) -> str:
-    """Report a self-managing node that has neither bootstrapped nor joined a cluster."""
+    """Report a node with `cluster-seeds` that has neither bootstrapped nor joined a cluster."""
     if not cluster.machine.is_outside:
         return ""
     obstacle = "it has slots" if cluster.view.myself.slot_count else cluster.machine.bootstrap_obstacle
@@ -49,6 +46,7 @@ def outside(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def outside_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    """Advise on a node that is in no cluster, by what keeps it out: slots, keys, a reset or its peers."""
     if cluster.view.myself.slot_count:
         return f"To let it join without its keys, {_START_EMPTY}."
     if len(server.context.keyspace):
@@ -74,6 +72,7 @@ def forgotten(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
+    """Advise on a forgotten node. It returns by itself only if it has no data of its own."""
     me = cluster.view.myself
     if not (me.slot_count or (me.is_primary and cluster.view.importing)):
         return "Wait. It returns by itself after cluster-blacklist-ttl."
@@ -149,6 +148,7 @@ def not_sharing(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def no_primary(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a node that is a replica in the cluster's view, but does not replicate from anyone yet."""
     return "the address of the primary is unknown" if cluster.view.myself.is_replica else ""
 
 
@@ -168,6 +168,7 @@ def outside_primary(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def loading_replica(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a restarted primary that does not serve until a replica has loaded its files."""
     replicas = cluster.loading_replicas
     awaited = replicas.awaited if replicas is not None else []
     return f"waits for its replica {awaited[0].id}, which may be loading newer data" if awaited else ""
@@ -181,7 +182,7 @@ def cannot_keep_copy(server: ServerParts) -> str:
 
 @in_cluster
 def no_term(server: ServerParts, cluster: ClusterMode) -> str:
-    """Report a primary or a candidate that has been trying to win a durable term for some time."""
+    """Report a primary or a candidate that has been trying for some time to win a term in durable mode."""
     durable = cluster.machine.durable_state
     if durable is None or not durable.obstacle:
         return ""
@@ -208,6 +209,7 @@ def too_few_replicas(server: ServerParts) -> str:
 
 
 def replicas_remedy(server: ServerParts) -> str:
+    """Advise on a node that needs more of its shard, for durable mode or `min-replicas-to-write`."""
     config = server.context.config
     if server.gates.is_durable and not config.cluster_durable_replicas:
         return "Set cluster-durable-replicas on it, as on the other nodes of its shard."
@@ -218,7 +220,7 @@ def replicas_remedy(server: ServerParts) -> str:
 
 
 def _needs_spare(server: ServerParts) -> bool:
-    """Whether a new node would help. It does not if one is running, or while the shard has no leader."""
+    """Whether `cluster-layout` could use an empty node: none is running yet, and the shard has a leader."""
     cluster = server.cluster
     if cluster is None or not server.context.config.cluster_layout or no_term(server):
         return False
@@ -247,11 +249,11 @@ def crash_loop(server: ServerParts) -> str:
 
 
 @in_cluster
-def no_record_quorum(server: ServerParts, cluster: ClusterMode) -> str:
+def no_fencing_quorum(server: ServerParts, cluster: ClusterMode) -> str:
     """Report that most acceptors of the fencing table are unreachable."""
-    return (
-        "" if cluster.machine.reaches_fencing_quorum else "reaches no quorum of the fencing table's keepers"
-    )
+    if cluster.machine.reaches_fencing_quorum:
+        return ""
+    return "reaches no quorum of the fencing table's keepers"
 
 
 @in_cluster
@@ -263,6 +265,7 @@ def replica_empty(server: ServerParts, cluster: ClusterMode) -> str:
 
 @in_cluster
 def replica_too_old(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report a replica of a failed primary that has missed too much to start an election."""
     is_active = _has_failed_primary(cluster) and cluster.machine.has_outdated_copy
     return "cannot take over, because its data is too old" if is_active else ""
 
@@ -292,6 +295,7 @@ def failed_aof(server: ServerParts) -> str:
 
 
 def failed_rewrite(server: ServerParts) -> str:
+    """Report a node that has no usable AOF, because the rewrite that should create it has failed."""
     has_failed = server.aof.state is AofMode.WAITING and not server.aof.last_rewrite_ok
     return "cannot create the AOF" if has_failed else ""
 

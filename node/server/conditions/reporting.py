@@ -1,7 +1,4 @@
-"""Reports the active conditions to the probes, INFO and the log.
-
-A *condition* is a state in which the node is not in full service, such as a full disk.
-"""
+"""Reports what keeps this node from full service, such as a full disk, to the probes, INFO and the log."""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ CONDITIONS = (
         f"{messages.PEER_LOGIN} Then repeat the change.",
         when=lambda g: g.shares_state and not g.awaits_shared_state),
     Condition(
-        "no-record-quorum", Stops.BACKGROUND, messages.no_record_quorum, _START_NODES,
+        "no-record-quorum", Stops.BACKGROUND, messages.no_fencing_quorum, _START_NODES,
         nodes=subjects.unreachable_acceptors),
     Condition(
         "crash-loop", Stops.BACKGROUND, messages.crash_loop, "Read that node's log.",

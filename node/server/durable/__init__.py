@@ -2,6 +2,6 @@
 
 Start with durable_mode.py. confirmations.py sends markers and counts their acknowledgments, and
 held_replies.py keeps the output until then. tally.py is the hot path of the counting.
-outage_check.py keeps writes from starting without replicas.
+command_check.py picks the replies that wait, and outage_check.py keeps writes from starting without replicas.
 `shoal.cluster.durable.terms` decides which node leads.
 """

@@ -1,8 +1,4 @@
-"""Decides whether a command's reply must wait for confirmation, and whether it needs a marker of its own.
-
-A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
-write quorum has applied it.
-"""
+"""Decides whether a command's reply must wait until a write quorum has confirmed the writes before it."""
 
 from __future__ import annotations
 
@@ -44,10 +40,10 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
 
 
 def is_frozen_read(gates: Gates, entry: CommandEntry) -> bool:
-    """Whether a read must wait like a write, because a failover or a shutdown allows no marker now.
+    """Whether a read must wait like a write, because a failover or a shutdown has frozen the stream.
 
-    Both freeze the replication offset, and a linearizable read needs a new marker. It may still share one
-    that an earlier command has requested.
+    A linearizable read proves that this node still leads, by a marker in the replication stream that the
+    replicas acknowledge. It may still share one that an earlier command has requested.
     """
     is_frozen = gates.pause.failover_until_ms or gates.pause.shutdown_until_ms
     needs_marker = gates.sends_markers and gates.has_linearizable_reads and is_about_keys(entry)

@@ -73,7 +73,7 @@ class Confirmations(Tally):
         """Whether the working replicas could confirm a write. A new one cannot stand in for a member."""
         nodes = {self._view.myself.id, *self.working_replicas}
         marker = self._marker
-        return len(nodes) >= self._copies and (marker is None or self._is_quorum(marker, nodes))
+        return len(nodes) >= self._quorum_size and (marker is None or self._is_quorum(marker, nodes))
 
     # --- sending -----------------------------------------------------------------------------------
 
@@ -94,7 +94,8 @@ class Confirmations(Tally):
             self._start_waiting(stream.needed_sequence)
         if term is None or not self._may_send:
             return
-        if marker is None or marker.term != term or marker.shard != state.shard:  # each shard counts from 1
+        # Each shard counts its terms from 1, so an equal term of another shard is a new one.
+        if marker is None or marker.term != term or marker.shard != state.shard:
             self._begin_term(state, term)
         elif stream.needs_marker:
             self._send(term, marker.shard, marker.members)
@@ -123,12 +124,13 @@ class Confirmations(Tally):
         self._replication.psync_server.disconnect_other_terms(term)
         self._acknowledged.clear()
         if last is None or last.shard != state.shard or term == state.forced:
-            self._send(term, state.shard, (Members(frozenset([term.node]), self._copies),))
+            self._send(term, state.shard, (Members(frozenset([term.node]), self._quorum_size),))
         else:
             self._send(term, state.shard, last.members)
         self._excuse_removed_members(state)
 
     def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
+        """Append the next marker to the replication stream, and note whether it changes term or members."""
         last = self._marker
         marker = self._next_marker(term, shard, members)
         if last is None or last.term != term or last.members != members:
@@ -149,7 +151,8 @@ class Confirmations(Tally):
             return False
         stages = {handoff.stage for handoff in view.handoffs.values()}
         is_migrating = bool(stages - {Stage.TRIMMING, Stage.DISCARDING})
-        if is_migrating or (not stages and len(self._context.keyspace)):
+        has_own_keys = not stages and len(self._context.keyspace) > 0
+        if is_migrating or has_own_keys:
             return False
         if marker is None or state.nodes | marker.ids != {view.myself.id}:
             return False
@@ -158,12 +161,13 @@ class Confirmations(Tally):
         return True
 
     @property
-    def _copies(self) -> int:
+    def _quorum_size(self) -> int:
         """The size of a write quorum, including this node."""
         return self._context.config.cluster_durable_replicas + 1
 
     @property
     def _stalled(self) -> frozenset[str]:
+        """The IDs of the replicas whose replication makes no progress."""
         assert self._context.cluster is not None
         return self._context.cluster.stalled_replicas
 
@@ -178,7 +182,7 @@ class Confirmations(Tally):
         if self._marker is not None and fencing.is_in_force(self._view):
             self._in_shard |= self._marker.ids
 
-    def marker_to_record(self, state: TermState) -> Marker | None:
+    def marker_for_fencing(self, state: TermState) -> Marker | None:
         """The first marker with the current term and members, once it has as many copies as a write needs.
 
         The fencing table fences every node that lacks it. So other replicas count only in place of members
@@ -186,23 +190,22 @@ class Confirmations(Tally):
         """
         marker = self._marker
         nodes = self._view.nodes
-        at = self._members_changed_at
+        changed_at = self._members_changed_at
         if marker is None or not self._view.is_self_managing or marker.term != state.leading:
             return None
-        if state.replicated_marker is not None and state.replicated_marker.position == (marker.term, at):
+        reported = state.replicated_marker
+        if reported is not None and reported.position == (marker.term, changed_at):
             return None
-        holders = self._holders(marker, at)
+        holders = self._holders(marker, changed_at)
         in_shard = nodes_in_shard(self._view, state)
         alive = {node for node in in_shard if node in nodes and not nodes[node].is_failing}
         alive -= self._stalled - holders
         for members in marker.members:
             has_stand_ins = len(members.ids & alive) < members.copies <= len(holders)
-            if not (
-                members.is_write_quorum(holders, in_shard)
-                or (has_stand_ins and fencing.is_in_force(self._view))
-            ):
+            may_use_stand_ins = has_stand_ins and fencing.is_in_force(self._view)
+            if not (members.is_write_quorum(holders, in_shard) or may_use_stand_ins):
                 return None
-        return marker._replace(sequence=at)
+        return marker._replace(sequence=changed_at)
 
     def update_members(self, state: TermState) -> None:
         """Take the next step towards the wanted members, if the last step has reached a write quorum.
@@ -222,25 +225,29 @@ class Confirmations(Tally):
         self._excuse_removed_members(state)
         holders = self._holders(marker, self._members_changed_at)
         position = marker.term, self._members_changed_at
-        is_recorded = state.agreed_marker is not None and state.agreed_marker.position == position
-        if not (is_recorded or self._is_quorum(marker, holders)):
+        is_agreed = state.agreed_marker is not None and state.agreed_marker.position == position
+        if not (is_agreed or self._is_quorum(marker, holders)):
             return
-        current = marker.members[-1]
         if len(marker.members) > 1:
-            old = marker.members[0]
-            in_shard = nodes_in_shard(self._view, state)
-            holders &= in_shard
-            drops_needed_copy = (
-                len(current.ids & holders) < current.copies and old.ids & holders - current.ids
-            )
-            if drops_needed_copy or not current.is_write_quorum(holders, in_shard):
-                current = old
-            self._send(marker.term, marker.shard, (current,))
-            self._context.log(
-                Level.NOTICE, f"Durable mode: the members are {', '.join(sorted(current.ids))}."
-            )
-        elif (wanted := self._wanted_members(state, current)) != current:
+            self._leave_joint_consensus(state, marker, holders)
+            return
+        current = marker.members[0]
+        wanted = self._wanted_members(state, current)
+        if wanted != current:
             self._send(marker.term, marker.shard, (current, wanted))
+
+    def _leave_joint_consensus(self, state: TermState, marker: Marker, holders: set[str]) -> None:
+        """Name the new members alone, or the old ones again if too few new ones have the joint `marker`."""
+        old = marker.members[0]
+        new = marker.members[-1]
+        in_shard = nodes_in_shard(self._view, state)
+        holders = holders & in_shard
+        departing_holders = (old.ids & holders) - new.ids
+        drops_needed_copy = departing_holders and len(new.ids & holders) < new.copies
+        must_undo = drops_needed_copy or not new.is_write_quorum(holders, in_shard)
+        members = old if must_undo else new
+        self._send(marker.term, marker.shard, (members,))
+        self._context.log(Level.NOTICE, f"Durable mode: the members are {', '.join(sorted(members.ids))}.")
 
     def _wanted_members(self, state: TermState, current: Members) -> Members:
         """Return the members that the shard should have.
@@ -252,15 +259,12 @@ class Confirmations(Tally):
         working = self.working_replicas & self._acknowledged.keys() & state.nodes
         ids = {self._view.myself.id, *working, *(current.ids & nodes_in_shard(self._view, state))}
         in_sync = working - self._stalled - {state.detached}
-        if len(in_sync) >= self._copies - 1:
+        if len(in_sync) >= self._quorum_size - 1:
             ids.discard(state.detached)
             desired = self._view.desired_state
-            if (
-                desired is not None
-                and len(in_sync) >= desired.layout.replicas
-                and fencing.is_in_force(self._view)
-            ):
+            has_all_replicas = desired is not None and len(in_sync) >= desired.layout.replicas
+            if has_all_replicas and fencing.is_in_force(self._view):
                 ids -= self._stalled  # a takeover quorum would otherwise need one of them
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
-        surplus = max(len(ids) - (2 * self._copies - 1), 0)
-        return Members(frozenset(ids.difference(failed[:surplus])), self._copies)
+        surplus = max(len(ids) - (2 * self._quorum_size - 1), 0)
+        return Members(frozenset(ids.difference(failed[:surplus])), self._quorum_size)

@@ -1,12 +1,8 @@
-"""Ends each turn in durable mode: sends a marker, holds and releases replies, and sets the gates.
+"""Ends each turn of the event loop in durable mode.
 
-A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
-write quorum has applied it. A *turn* is one iteration of the event loop, and a *gate* is a check before a
-command runs.
-
-A *quick turn* is one that the compiled loop ends without reviewing the gates or the *members*, the nodes that
-count for quorums. A dataset's *position* is its last marker. nodes.conf may name a position, so that a
-restarted node whose files reach it knows that it has lost no confirmed write.
+A primary appends a marker to the replication stream, which numbers the turn's writes. It holds their replies
+until a write quorum has confirmed that marker. It also reviews which nodes are members of its quorums, and
+sets the gates that delay or refuse commands while nothing can be confirmed.
 """
 
 from __future__ import annotations
@@ -65,7 +61,8 @@ class DurableMode:
         self.disconnected_clients = 0
         self._had_replicas = False
         self._had_replicas_ms = 0
-        self._reviewed_ms = self._cleaned_up_ms = 0
+        self._reviewed_ms = 0
+        self._cleaned_up_ms = 0
         self._last_confirmed = 0
         """The confirmed sequence number at the last review. It was new at `_last_confirmed_ms`."""
         self._last_confirmed_ms = 0
@@ -90,7 +87,8 @@ class DurableMode:
         change the role, which may call for another marker.
         """
         markers = self._replication.markers
-        if is_position_outdated := not markers.may_confirm:
+        is_position_outdated = not markers.may_confirm  # see `_check_position_removed`
+        if is_position_outdated:
             self._cluster.report_progress()
         self._advance()
         perform_effects()
@@ -101,7 +99,7 @@ class DurableMode:
 
     @property
     def allows_quick_turns(self) -> bool:
-        """Whether turns may end with `finish_quick_turn`, because no acknowledgment could open a gate."""
+        """Whether the compiled loop may use `finish_quick_turn`, as no acknowledgment could open a gate."""
         gates = self._context.gates
         is_troubled = gates.durability_problem or gates.cannot_confirm
         return self.confirmations is None or (self.confirmations.is_steady and not is_troubled)
@@ -114,14 +112,20 @@ class DurableMode:
         """
         if self._stream.needs_marker or self._context.gates.marker_requests:
             self.mark_writes()
-        aof = self._aof
-        if self._stream.needs_marker or (aof.pending and not append_pending()) or aof.unwritten_bytes:
+        if self._stream.needs_marker:
+            return False
+        if self._aof.pending and not append_pending():
+            return False
+        if self._aof.unwritten_bytes:
             return False
         self.sort_output()
         return True
 
     def _check_position_removed(self) -> None:
         """Resume confirming once nodes.conf no longer has a position that the data files may not reach.
+
+        A restarted node whose files reach the marker named in nodes.conf concludes that it has lost no
+        confirmed write. So that position must be gone before the node confirms a later one.
 
         Call this after the effects, which include any durable save of nodes.conf.
         """
@@ -131,7 +135,7 @@ class DurableMode:
                 link.acknowledge()
 
     def stop(self) -> None:
-        """The process is about to exit. Put the final position into the next save of nodes.conf."""
+        """Before an exit, put the last marker into nodes.conf, so that a restart can check its files."""
         self._replication.markers.has_stopped = True
         self._cluster.report_progress()
 
@@ -142,12 +146,13 @@ class DurableMode:
             self.confirmations.send_marker(self.state)
 
     def _take_marker_requests(self) -> None:
+        """Note that commands need a marker although they wrote nothing, as linearizable reads do."""
         if requests := self._context.gates.marker_requests:
             self._stream.needs_marker = True
             requests.clear()
 
     def sort_output(self) -> None:
-        """Leave in `outgoing` only what may be sent now."""
+        """Hold the new replies that need a confirmation, and release those that have got theirs."""
         if self.confirmations is not None:
             self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
 
@@ -174,7 +179,7 @@ class DurableMode:
         is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
             self._reviewed_ms = context.keyspace.steady_ms
-            if (marker := confirmations.marker_to_record(state)) is not None:
+            if (marker := confirmations.marker_for_fencing(state)) is not None:
                 self._cluster.step(MarkerCopied(marker))
             if not self._cluster.save_error:  # after a restart, we must know every member
                 confirmations.update_members(state)
@@ -246,16 +251,19 @@ class DurableMode:
         self._cluster.outage.update()
 
     def _report(self, problem: str) -> None:
+        """Log that this shard has stopped or resumed serving, and add that to the cluster's events."""
         if self._cluster.view.myself.owns_slots:
             text = f"stopped serving. {problem}" if problem else "is serving again"
             self._context.log(Level.WARNING if problem else Level.NOTICE, f"Durable mode: this node {text}.")
             self._context.record(Kind.REPLICATION, text)
 
     def _disconnect_waiting_clients(self) -> None:
+        """Send the confirmed replies, and close the clients of the others, whose outcome is unknown."""
         self.sort_output()
         self.disconnected_clients += self.held.disconnect()
 
     def acknowledge(self, replica: Replica, sequence: int) -> None:
+        """Count a replica's REPLCONF ACK for the marker with this sequence number."""
         if self.confirmations is not None:
             self.confirmations.acknowledge(replica, sequence)
 
@@ -291,6 +299,7 @@ class DurableMode:
         self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 
     def info_lines(self) -> str:
+        """Return the `durable_` fields of INFO."""
         marker = self._stream.marker
         gates = self._context.gates
         if gates.durability_problem in (MAY_BE_OUTDATED, NO_DIRECTIVE) or self.state.is_recovering:

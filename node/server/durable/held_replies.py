@@ -1,7 +1,7 @@
 """Holds replies in durable mode until enough replicas have the writes that they may depend on.
 
-A *marker* is an entry in the replication stream that numbers the writes before it. It is *confirmed* once a
-write quorum has applied it. `outgoing` lists the sessions whose output the event loop sends next.
+Each reply waits for a sequence number, which a marker in the replication stream gives to the writes before
+it. `outgoing` lists the sessions whose output the event loop sends next.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class HeldReplies:
             self._queue = deque(piece for piece in self._queue if piece[1] in self.clients)
 
     def disconnect(self) -> int:
-        """Close the waiting clients and return their number.
+        """Close the waiting clients when this primary is or seems replaced, and return their number.
 
         Their commands have run and may yet be confirmed. An error would claim that they have failed.
         """

@@ -1,7 +1,7 @@
 # cython: annotation_typing=False
 """Counts which writes of a durable primary are confirmed. It is the hot path of `Confirmations`.
 
-A *marker* is a record in the replication stream that numbers the writes before it. It names the *members*,
+A *marker* is an entry in the replication stream that numbers the writes before it. It names the *members*,
 the nodes that count for quorums: one set, or the old and the new during a change (joint consensus). It is
 *confirmed* once a *write quorum* has applied it: the primary and `cluster-durable-replicas` other members.
 
@@ -28,7 +28,8 @@ class Tally:
         self._config = context.config
         self._stream = stream
         self._max_waiting_times = max_waiting_times
-        self.sequence = stream.confirmed_sequence = 0 if stream.marker is None else stream.marker.sequence
+        self.sequence = 0 if stream.marker is None else stream.marker.sequence
+        stream.confirmed_sequence = self.sequence
         self._marker: Marker | None = None
         """The last marker that we sent."""
         self._acknowledged: dict[str, int] = {}
@@ -45,7 +46,8 @@ class Tally:
 
     def _next_marker(self, term: Term, shard: str, members: tuple[Members, ...]) -> Marker:
         self.sequence += 1
-        self._marker = marker = tuple.__new__(Marker, (self.sequence, term, shard, members))  # no Python call
+        marker = tuple.__new__(Marker, (self.sequence, term, shard, members))  # no Python call
+        self._marker = marker
         Tally._start_waiting(self, self.sequence)
         return marker
 
@@ -74,7 +76,8 @@ class Tally:
         confirmed = self._stream.confirmed_sequence
         for candidate in self._acknowledged.values():
             if candidate > confirmed and self._is_confirmed(marker, candidate):
-                confirmed = self._stream.confirmed_sequence = candidate
+                confirmed = candidate
+                self._stream.confirmed_sequence = candidate
         while unconfirmed and unconfirmed[0][0] <= confirmed:
             unconfirmed.popleft()
 

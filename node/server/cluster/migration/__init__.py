@@ -5,5 +5,6 @@
 - `journal` writes the durable handoffs and knows when they are confirmed.
 - `slot_snapshot` encodes the keys, and `slot_loader` stores them. `peer_calls` waits for replies.
 - `protocol` has the messages, and `state/leaving_keys.py` holds clients during the handoff.
+- `snapshots` saves the moved keys on a node without an AOF.
 - `job` is the status that operators see.
 """

@@ -1,14 +1,9 @@
-"""Finishes a migration from its handoff alone, so that a restarted or promoted primary can do it too.
+"""Finishes a migration from its `Handoff` in nodes.conf, so that a restarted or promoted primary can too.
 
-A migration's *handoff* is its stage, saved in nodes.conf and sent to the replicas.
-
-The source is LEAVING once it has paused the slots and may have *granted* them to the target, GIVEN once the
+The source is LEAVING once it has paused the slots and may have granted them to the target, GIVEN once the
 target has claimed them, and TRIMMING while it deletes its copy. The target is ARRIVING while it receives
 keys, ACCEPTED once it has the grant, and DISCARDING while it deletes its copy after a failure. The copy of a
-node that does not own the slots is *hidden* from clients.
-
-A *turn* is one iteration of the event loop. The *pop log* of `at-least-once-pops` keeps popped list elements
-until their clients acknowledge them.
+node that does not own the slots is hidden from clients.
 """
 
 from __future__ import annotations
@@ -43,7 +38,7 @@ _match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 ASK_EVERY_MS = 200
 KEYS_PER_DELETION = 512
 SLICE_NS = 2_000_000
-"""How long one turn deletes keys."""
+"""How long one turn of the event loop deletes keys."""
 
 
 class Completion:
@@ -107,14 +102,14 @@ class Completion:
     def _claim(self, handoff: Handoff) -> Steps:
         """On the target, take ownership of the slots once the handoff is saved and replicated."""
         if handoff.slots & ~self._view.myself.slot_bits:
-            yield from self._journal.confirm_records()
+            yield from self._journal.confirm_handoffs()
             if self._journal.may_claim(handoff):
                 self._journal.claim(handoff.slots)
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
         """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""
-        yield from self._journal.confirm_records()
+        yield from self._journal.confirm_handoffs()
         if handoff.is_export and self._snapshots.are_needed:
             yield from self._wait_for_snapshot_of_target(job, handoff)
         for database in self._context.keyspace.moving_with(handoff.slots):
@@ -122,7 +117,8 @@ class Completion:
                 delete_own_data(database, self._propagation)
             yield from self._delete_hidden(database, handoff.slots)
             pops = self._context.pops.in_database(database.index)
-            if pops and handoff.is_export and database.is_hidden_copy:  # the target has their elements
+            if pops and handoff.is_export and database.is_hidden_copy:
+                # With `at-least-once-pops`, the target has got the unacknowledged elements back.
                 self._pop_log.settle([pop.number for pop in pops])
         yield from self._journal.confirm_data()
         yield from self._snapshots.save(job)
@@ -157,6 +153,7 @@ class Completion:
         job.disk_obstacle = ""
 
     def _request_outcome(self, link: PeerLink, handoff: Handoff) -> Generator[int, None, object]:
+        """Ask the target what has become of a migration, and return its reply to OUTCOME."""
         yield from peer_calls.await_login(link)
         me = self._view.myself
         request = protocol.request(protocol.OUTCOME, me.id, handoff.name, handoff.slots)
@@ -171,7 +168,7 @@ class Completion:
     def _delete_some(self, database: Database, slot: int) -> int:
         """Delete a batch of a slot's keys, and return their number.
 
-        Listing them costs more than deleting them.
+        Listing them costs more than deleting them, so a small slot goes whole if nothing is propagated.
         """
         if not self._propagation.is_wanted and (count := database.drop_whole_slot(slot, KEYS_PER_DELETION)):
             return count

@@ -1,9 +1,4 @@
-"""The source's side of an atomic slot migration, from connecting to the grant.
-
-The *grant* is the source's permission for the target to claim the slots. A migration's *handoff* is its
-stage, saved in nodes.conf and sent to the replicas. A *turn* is one iteration of the event loop. `_databases`
-has database 0, and then those that move as a whole with one of the slots.
-"""
+"""The source's side of an atomic slot migration, until it grants the target the right to claim the slots."""
 
 from __future__ import annotations
 
@@ -31,7 +26,7 @@ from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.propagation import Propagation
 
 SLICE_NS = 1_000_000
-"""How long one turn encodes keys while clients are active."""
+"""How long one turn of the event loop encodes keys while clients are active."""
 IDLE_SLICE_NS = 3_000_000
 MAX_THROTTLE_MS = 40
 UNTHROTTLED_ABOVE_BYTES = 4 * 1024 * 1024
@@ -60,7 +55,7 @@ class Exporter(Transfer):
         self._propagation = propagation
         self._link: PeerLink | None = None
         """Set once the target has agreed."""
-        self._is_shoal = False
+        self._target_is_shoal = False
         self._writes: deque[bytes] = deque()
         self._has_new_definitions = False
         """Whether the writes define an index or the like. That is short, but may keep the target busy."""
@@ -74,7 +69,7 @@ class Exporter(Transfer):
 
     @property
     def held_bytes(self) -> int:
-        """The memory of the copies and of the collected writes."""
+        """The memory of the snapshot, of the unsent output and of the collected writes."""
         return self._copy_bytes + self.job.buffered_bytes + PART_BYTES * len(self._writes)
 
     @property
@@ -88,7 +83,7 @@ class Exporter(Transfer):
     def steps(self) -> Steps:
         """Run the export: handshake, snapshot, buffered writes, then the handoff of ownership."""
         while self.job.slots & slots_in_stages(self._view, *Stage) or not self._journal.has_all_replicas:
-            if self._state_ms > reply_timeout_ms(self._context):
+            if self._time_in_state_ms > reply_timeout_ms(self._context):
                 raise MigrationError(
                     "A replica is not in sync, or the last migration of the slots has not ended"
                 )
@@ -114,8 +109,8 @@ class Exporter(Transfer):
         if not isinstance(reply, bytes):
             raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
         self._link = link
-        self._is_shoal = reply.startswith(protocol.OK_FROM_SHOAL)
-        if not self._is_shoal:
+        self._target_is_shoal = reply.startswith(protocol.OK_FROM_SHOAL)
+        if not self._target_is_shoal:
             self._context.keyspace.restores_as_commands = True
         elif reply != protocol.reply_from(job.target, protocol.OK_FROM_SHOAL):
             raise MigrationError(f"Connection lost to {job.target}: another node has its address")
@@ -126,12 +121,11 @@ class Exporter(Transfer):
         context = self._context
         job = self.job
         self._start(State.SNAPSHOTTING)
-        spread, *whole = self._databases
-        job.total_bytes = sum(map(spread.slot_bytes, slots_of(job.slots)))
-        job.total_bytes += sum(database.store.data_bytes for database in whole)
-        if self._is_shoal:
+        job.total_bytes = sum(map(self._databases[0].slot_bytes, slots_of(job.slots)))
+        job.total_bytes += sum(database.store.data_bytes for database in self._whole_databases)
+        if self._target_is_shoal:
             self._send(protocol.CAPA, protocol.SIZE, b"%d" % job.total_bytes)
-        with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._is_shoal)) as snapshot:
+        with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._target_is_shoal)) as snapshot:
             self._snapshot = snapshot
             job.total_keys = snapshot.total_keys
             while not snapshot.done:
@@ -155,9 +149,8 @@ class Exporter(Transfer):
                 break
         self.job.copied_keys = snapshot.keys_written
         elapsed_ms = (context.clock_ns() - began_ns) // 1_000_000
-        yield from self._throttle(
-            min(elapsed_ms, MAX_THROTTLE_MS) if is_throttled and snapshot.is_in_large_value else 0
-        )
+        shares_time = is_throttled and snapshot.is_in_large_value
+        yield from self._throttle(min(elapsed_ms, MAX_THROTTLE_MS) if shares_time else 0)
 
     def _have_clients_run(self) -> bool:
         """Whether the node has run a command since the last call."""
@@ -195,7 +188,7 @@ class Exporter(Transfer):
                 break
             self._has_new_definitions = False
             yield from self._send_writes(link)
-            if self._is_shoal:
+            if self._target_is_shoal:
                 self._send(protocol.CATCH_UP)
                 yield from self._expect(protocol.REQUEST_PAUSE)
 
@@ -216,17 +209,17 @@ class Exporter(Transfer):
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
         oldest_epoch = max(view.myself.config_epoch, view.fencing_table.floor_epoch)
-        epoch = view.current_epoch if self._is_shoal else oldest_epoch
-        for database in self._databases[1:]:
+        epoch = view.current_epoch if self._target_is_shoal else oldest_epoch
+        for database in self._whole_databases:
             self._undo_pops(database)
         self._enter(State.PAUSED)
         self._journal.write(Handoff(job.name, Stage.LEAVING, job.slots, target.id, target.shard_id, epoch))
         yield from self._send_writes(link)
         self._send(protocol.PAUSED)
-        yield from self._journal.confirm_records()
+        yield from self._journal.confirm_handoffs()
         yield from self._expect(protocol.REQUEST_FAILOVER)
         self._enter(State.GRANTED)
-        self._send(protocol.FAILOVER_GRANTED, *([b"%d" % epoch] if self._is_shoal else []))
+        self._send(protocol.FAILOVER_GRANTED, *([b"%d" % epoch] if self._target_is_shoal else []))
         while job.slots & view.myself.slot_bits:
             yield WAIT
 
@@ -284,6 +277,7 @@ class Exporter(Transfer):
                 part += self._writes.popleft()
                 left -= 1
             self.job.buffered_bytes -= len(part)
+            assert self.job.buffered_bytes >= 0
             self._send_data(link, bytes(part))
 
     # --- the connection ----------------------------------------------------------------------------
@@ -304,8 +298,9 @@ class Exporter(Transfer):
             raise MigrationError("Unexpected state machine transition")
 
     def _read_messages(self, link: PeerLink) -> None:
+        """Queue the target's requests for `_expect`. Raise MigrationError if it or the link has failed."""
         while link.input:
-            self._heard()
+            self._note_input()
             match link.input.popleft():
                 case [_, _, protocol.ACK | protocol.CAPA, *_]:
                     pass
@@ -331,5 +326,5 @@ class Exporter(Transfer):
         taken_bytes = job.copied_bytes - self._unsent_bytes
         if self._snapshot is not None and (reason := self._limit.check(self._copy_bytes, taken_bytes)):
             raise MigrationError(f"The snapshot was given up because {reason}")
-        if job.state in (State.PAUSED, State.GRANTED) and self._state_ms > reply_timeout_ms(context):
+        if job.state in (State.PAUSED, State.GRANTED) and self._time_in_state_ms > reply_timeout_ms(context):
             raise MigrationError("Timed out before streaming completed")

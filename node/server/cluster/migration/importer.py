@@ -1,7 +1,6 @@
-"""The target's side of an atomic slot migration, from ESTABLISH to the grant.
+"""The target's side of an atomic slot migration, until the source grants it the right to claim the slots.
 
-The *grant* is the source's permission for the target to claim the slots. Until the claim, their keys are
-*hidden* from clients. A migration's *handoff* is its stage, saved in nodes.conf and sent to the replicas.
+The keys stay hidden from clients until that claim, which `completion.py` makes.
 """
 
 from __future__ import annotations
@@ -56,10 +55,11 @@ class Importer(Transfer):
         self._session: Session | None = None
         self._messages: deque[Arguments] = deque()
         self._has_input = False
-        self._record = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
+        self._handoff = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
     def attach(self, session: Session, databases: int, is_suspended: Callable[[], bool]) -> None:
         """Accept the source's connection. The handoff is saved before the reply lets any key arrive."""
+        assert self._session is None
         self._session = session
         self._loader.begin(each for each in self._databases if each.index < databases)
         session.importing = SlotImport(
@@ -71,7 +71,7 @@ class Importer(Transfer):
         session.no_evict = True
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)
-        self._journal.write(self._record)
+        self._journal.write(self._handoff)
 
     def steps(self) -> Steps:
         """Run the import: receive the snapshot, catch up with the writes, then request ownership.
@@ -86,7 +86,7 @@ class Importer(Transfer):
         self._enter(State.CATCHING_UP)
         yield from self._snapshots.save_or_fail()
         while self._messages.popleft()[0] != protocol.PAUSED:
-            while any(database.indexes.filling for database in self._databases[1:]):
+            while any(database.indexes.filling for database in self._whole_databases):
                 yield WAIT  # an index was created meanwhile, and its queries would get TRYAGAIN
             yield from self._journal.confirm_data()
             self._send(protocol.REQUEST_PAUSE)
@@ -108,7 +108,7 @@ class Importer(Transfer):
         if reply != b"OK":
             raise MigrationError(f"The source refused: {str(reply)[:200]}")
         while self._session is None:
-            if self._state_ms > 2 * reply_timeout_ms(self._context):
+            if self._time_in_state_ms > 2 * reply_timeout_ms(self._context):
                 raise MigrationError("The source did not connect. See CLUSTER MIGRATION STATUS there.")
             yield WAIT
 
@@ -131,7 +131,7 @@ class Importer(Transfer):
         self._enter(State.GRANTED)
         self._journal.write(
             replace(
-                self._record, stage=Stage.ACCEPTED, peer_shard=self._peer.shard_id, epoch=max(ours, theirs)
+                self._handoff, stage=Stage.ACCEPTED, peer_shard=self._peer.shard_id, epoch=max(ours, theirs)
             )
         )
 
@@ -144,8 +144,10 @@ class Importer(Transfer):
             self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
 
     def disconnect(self) -> None:
+        """Close the source's connection when the transfer has ended, with or without success."""
         if self._session is not None:
-            self._session.divert = self._session.importing = None
+            self._session.divert = None
+            self._session.importing = None
             if not self._session.closing:
                 self._session.close_after_reply()
 
@@ -166,7 +168,7 @@ class Importer(Transfer):
     def _count_input(self, data_bytes: int) -> None:
         """Note a sign of life. Only data counts as copied, because tools take that for progress."""
         self._has_input = True
-        self._heard()
+        self._note_input()
         self.job.copied_bytes += data_bytes
 
     def _handle(self, argv: Arguments) -> None:
@@ -203,6 +205,7 @@ class Importer(Transfer):
             raise MigrationError(problem)
 
     def _storage_problem(self) -> str:
+        """Return why this node cannot store imported keys, or an empty string."""
         gates = self._context.gates
         if not gates.is_primary:
             return "A failover occurred during slot import"
@@ -213,6 +216,7 @@ class Importer(Transfer):
         return ""
 
     def supervise(self) -> None:
+        """Raise MigrationError if the import must be aborted. This runs before each step."""
         super().supervise()
         self._check_can_store()
         if self.job.slots & ~self._peer.slot_bits:
@@ -221,5 +225,5 @@ class Importer(Transfer):
             raise MigrationError(f"Connection lost to {self._peer.id}")
         # We send no ACK before the first input, so nothing else would reveal a source that lost power.
         is_silent = self._session is not None and not self._has_input
-        if is_silent and self._state_ms > 2 * reply_timeout_ms(self._context):
+        if is_silent and self._time_in_state_ms > 2 * reply_timeout_ms(self._context):
             raise MigrationError(f"Connection lost to {self._peer.id}: nothing followed the handshake")

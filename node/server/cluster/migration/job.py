@@ -11,10 +11,11 @@ from shoal.node.resp.replies import Reply
 from shoal.support.lazy_dataclasses import dataclass
 
 Steps: TypeAlias = Generator[int, None, None]
-"""Work that spans turns. Each step yields the longest delay in milliseconds before the next one."""
+"""Work that spans turns of the event loop. Each step yields the most milliseconds until the next one."""
 
-AT_ONCE, WAIT = 0, 100
-"""The usual delays. A message or an acknowledgment ends a wait early."""
+AT_ONCE = 0
+WAIT = 100
+"""The usual delay. A message or an acknowledgment ends a wait early."""
 
 
 class MigrationError(Exception):
@@ -82,6 +83,7 @@ class Job:
 
     def decide(self, outcome: State, message: str = "") -> None:
         """Set the outcome, unless it is already known."""
+        assert outcome in (State.SUCCESS, State.CANCELLED, State.FAILED)
         if self.outcome is None:
             self.outcome = outcome
             self.message = message

@@ -1,13 +1,13 @@
-"""Writes the handoffs of migrations, sends them to the replicas and knows when they are confirmed.
+"""Saves the stage of each atomic migration, its `Handoff`, in nodes.conf and on the replicas.
 
-A `Handoff` is an atomic migration's stage in nodes.conf, from which a restarted or promoted
-primary continues. It is *confirmed* once it is on disk and on all working replicas. A *marker* is durable
-mode's sequence number in the replication stream, and a *turn* is one iteration of the event loop.
+A restarted or promoted primary continues from there. So before a step that it cannot undo, a migration waits
+until the disk and all working replicas have its handoff and its data.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
@@ -24,6 +24,15 @@ from shoal.node.server.writes.replica import Replica
 
 GETACK_PREFIX = b"handoffs="
 """Replicas get all handoffs as the argument of REPLCONF GETACK, which other servers ignore."""
+
+
+class _Position(NamedTuple):
+    """A point in the replication stream. Every replica that has synced has reached the default one."""
+
+    replid: str = ""
+    offset: int = 0
+    sequence: int = 0
+    """The number under which durable mode confirms the writes up to here."""
 
 
 class Journal:
@@ -45,14 +54,15 @@ class Journal:
         self.view = cluster.view
         self.handoffs = cluster.view.handoffs
         self._published = published
-        self._position = ("", 0, 0)
-        """The replication ID, offset and marker after the last change."""
+        self._position = _Position()
+        """Where the stream was after the last change of the handoffs."""
         self.on_primary_finished: Callable[[], None] = lambda: None
         """Called on a replica when its primary has dropped a handoff."""
 
     # --- writing -----------------------------------------------------------------------------------
 
     def write(self, handoff: Handoff) -> None:
+        """Set a migration's stage. It is durable only after `confirm_handoffs`."""
         self._step(SaveHandoff(handoff))
 
     def drop(self, name: str) -> None:
@@ -63,9 +73,11 @@ class Journal:
         return self._cluster.machine.may_claim(handoff)
 
     def claim(self, slots: int) -> None:
+        """Take ownership of these slots."""
         self._step(ClaimSlots(slots))
 
     def _step(self, event: HandoffEvent) -> None:
+        """Pass a change to the cluster's state machine, and apply it to clients and replicas at once."""
         self._cluster.step(event)
         self._cluster.update_gates()
         self.publish()
@@ -82,19 +94,20 @@ class Journal:
             stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
             self._position = self._request_acks()
 
-    def _request_acks(self) -> tuple[str, int, int]:
-        """Ask the replicas for an ACK, and return the replication ID, offset and marker to wait for.
+    def _request_acks(self) -> _Position:
+        """Ask the replicas for an ACK, and return the position to wait for.
 
         An acknowledgment covers only what precedes its request.
         """
         stream = self._stream
         stream.needs_marker = True
-        position = stream.history.replid, stream.history.offset, stream.needed_sequence
+        position = _Position(stream.history.replid, stream.history.offset, stream.needed_sequence)
         if stream.attached:
             stream.forward(GETACK)
         return position
 
     def receive_getack(self, argument: bytes) -> None:
+        """On a replica, adopt the handoffs in a REPLCONF GETACK, if it has any."""
         if argument.startswith(GETACK_PREFIX):
             self.copy(argument.removeprefix(GETACK_PREFIX))
 
@@ -131,17 +144,17 @@ class Journal:
     @property
     def has_all_replicas(self) -> bool:
         """Whether all working replicas are connected and have finished their sync."""
-        return self._is_replicated("", 0, 0)
+        return self._is_replicated(_Position())
 
     def is_confirmed(self) -> bool:
-        """Whether the handoffs of earlier turns are on disk and on all working replicas."""
+        """Whether the handoffs of earlier turns of the event loop are on disk and on all working replicas."""
         if self.save_error or self._stream.is_frozen or not self.is_published:
             return False
-        if self._position[0] != self._stream.history.replid:
+        if self._position.replid != self._stream.history.replid:
             self._position = self._request_acks()  # after a failover, other replicas may be behind
-        return self._is_replicated(*self._position)
+        return self._is_replicated(self._position)
 
-    def confirm_records(self) -> Steps:
+    def confirm_handoffs(self) -> Steps:
         """Wait until the handoffs would survive a restart or a failover."""
         yield AT_ONCE  # nodes.conf is saved at the end of the turn
         while not self.is_confirmed():
@@ -155,7 +168,8 @@ class Journal:
         next(replicated, None)  # the replicas work while the disk does
         is_requested = False
         while aof.state is not AofMode.OFF and not (aof.is_whole and aof.synced >= position):
-            if aof.is_whole and not aof.error and not (is_requested and aof.pending_fsyncs):
+            is_under_way = is_requested and aof.pending_fsyncs
+            if aof.is_whole and not aof.error and not is_under_way:
                 is_requested = True
                 self._context.effects.append(FsyncAofInBackground())
             yield WAIT
@@ -164,19 +178,19 @@ class Journal:
     def wait_for_replicas(self) -> Steps:
         """Wait until all working replicas have applied all writes so far."""
         position = self._request_acks()
-        while not self._is_replicated(*position):
+        while not self._is_replicated(position):
             yield WAIT
 
-    def _is_replicated(self, replid: str, offset: int, sequence: int) -> bool:
-        """Whether every working replica has reached an offset, and durable mode has confirmed a marker.
+    def _is_replicated(self, position: _Position) -> bool:
+        """Whether every working replica has reached a position, and durable mode has confirmed it.
 
         If the history has restarted since, any replica that is online has synced with a later state.
         """
         if self._context.config.cluster_durable_replicas:
-            sequence = min(sequence, self._stream.needed_sequence)  # a full sync can lower the number
+            sequence = min(position.sequence, self._stream.needed_sequence)  # a full sync can lower it
             if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
                 return False
-        offset = max(offset, 1) if replid == self._stream.history.replid else 1
+        offset = max(position.offset, 1) if position.replid == self._stream.history.replid else 1
         return not self._replicas_except(lambda replica: replica.has_applied(offset))
 
     def why_databases_cannot_move(self) -> str:

@@ -17,6 +17,7 @@ def check(link: PeerLink) -> None:
 
 
 def await_login(link: PeerLink) -> Steps:
+    """Wait until the peer has accepted the login that a new link sends by itself."""
     yield from _wait(link, lambda: not link.login.awaited_replies)
     if link.login.refusal:
         raise MigrationError(f"Failed to AUTH to {link.peer.id}: {link.login.refusal}")

@@ -46,13 +46,15 @@ The target appends its id to REFUSED. Any other node that has taken over its add
 """
 REFUSED = b"REFUSED"
 PENDING = b"PENDING"
-SAVING, CANNOT_SAVE = b"SAVING", b"CANNOT-SAVE"
+SAVING = b"SAVING"
+CANNOT_SAVE = b"CANNOT-SAVE"
 """These replace PENDING while the target has yet to save its last snapshot of the migration."""
 
 ACK_EVERY_MS = 1000
 
 
 def reply_from(node_id: str, reply: bytes) -> bytes:
+    """Append the sender's ID to a reply, because another node may have taken over its address."""
     return b"%b %b" % (reply, node_id.encode())
 
 

@@ -1,8 +1,7 @@
 """Stores what the source of a migration sends, and propagates it as ordinary commands.
 
-The keys are *hidden* from clients until this node owns their slots. A *whole database* is one above 0 whose
-keys all live on one shard, the owner of its *home slot*. Its *own data* is module metadata outside keys, such
-as index definitions.
+The keys are hidden from clients until this node owns their slots. With `cluster-whole-databases`, a database
+above 0 arrives whole, along with the home slot that routes all its keys.
 """
 
 from __future__ import annotations
@@ -93,11 +92,12 @@ class SlotLoader:
         return self._rdb.loaded - before
 
     def end_snapshot(self) -> None:
+        """On SNAPSHOT-EOF, check that a snapshot in RDB format is complete."""
         if self.is_from_shoal and not self._rdb.reader.finished:
             raise MigrationError("The snapshot ends too early")
 
     def apply(self, argv: Arguments) -> None:
-        """Run a write command."""
+        """Run a command from the source. It may only write to what this import moves."""
         try:
             entry, argv = self._table.find_replayed(argv)
             if entry.spec.name in _IGNORED:
@@ -105,11 +105,8 @@ class SlotLoader:
             if entry.spec.name == "SELECT" and (number := parse_integer(argv[1])) in self.databases:
                 self.session.db = self._keyspace.databases[number]
                 return
-            if (
-                not entry.changes_data
-                or entry.spec.name == "MIGRATE"
-                or not self._slots >> slot_of_write(entry, self.session.db, argv) & 1
-            ):
+            is_write = entry.changes_data and entry.spec.name != "MIGRATE"
+            if not (is_write and self._slots >> slot_of_write(entry, self.session.db, argv) & 1):
                 raise CommandError(
                     "it is not a write to the migrating slots of database 0 or to a whole database"
                 )
@@ -122,7 +119,7 @@ class SlotLoader:
 
 
 def slot_of_write(entry: CommandEntry, database: Database, argv: Sequence[bytes]) -> int:
-    """The slot with which a write moves. Other writes without keys are for the node."""
+    """Return the slot with which a write moves. That of an index definition is its database's home slot."""
     if argv[0] == OWN_DATA and database.home_slot is not None:
         return database.home_slot
     return entry.slot_in(database, argv)

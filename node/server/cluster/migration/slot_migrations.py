@@ -1,11 +1,10 @@
 """Starts, lists and advances the atomic slot migrations of a server.
 
-A migration is a generator. The runtime calls `advance` in turns of their own, so each step starts between
-commands and after the effects of the previous step.
+A migration is a generator. Each call of `advance` has its own turn of the event loop, so each step starts
+between commands and after the effects of the previous step.
 
-A *turn* is one iteration of the event loop. The *grant* is the source's permission for the target to claim
-the slots. After it, a migration cannot simply roll back. A migration's *handoff* is its stage, saved in
-nodes.conf and sent to the replicas.
+A migration can roll back until the source grants the target the right to claim the slots. After that, it is
+completed from its `Handoff`, which is saved in nodes.conf and on the replicas.
 """
 
 from __future__ import annotations
@@ -109,6 +108,7 @@ class SlotMigrations:
     def start_export(
         self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()
     ) -> Job:
+        """Start to send slots to `target`, for an operator, the layout controller or the target itself."""
         job = self._add_job(name, slots, target.id, is_export=True)
         job.credentials = credentials
         exporter = Exporter(self._context, self.journal, self.links, self._propagation, job, target)
@@ -169,14 +169,15 @@ class SlotMigrations:
         if job is not None and job in self._importers:
             job.decide(State.FAILED, "Connection lost to the source")
             self.wake()
-        return (
-            self._is_primary
-            and not self._view.feigns_failure
-            and (handoff is None or handoff.stage is not Stage.ACCEPTED)
-            and not slots & ~Shard.of(self._view, source).slots
-            and all(owner.config_epoch <= source.config_epoch for owner in owners)
-            and self.journal.is_confirmed()
-        )
+        if not self._is_primary or self._view.feigns_failure:
+            return False
+        if handoff is not None and handoff.stage is Stage.ACCEPTED:
+            return False
+        have_slots_moved = slots & ~Shard.of(self._view, source).slots
+        is_source_replaced = any(owner.config_epoch > source.config_epoch for owner in owners)
+        if have_slots_moved or is_source_replaced:
+            return False
+        return self.journal.is_confirmed()
 
     def is_saving(self, name: str) -> bool:
         """Whether an import has its grant, and will end only after a snapshot."""
@@ -187,9 +188,11 @@ class SlotMigrations:
     def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:
         context = self._context
         me = self._view.myself.id
-        source, target = (me, peer) if is_export else (peer, me)
+        source = me if is_export else peer
+        target = peer if is_export else me
         name = name or context.rng.randbytes(20).hex()
-        job = self.jobs[name] = Job(name, slots, source, target, is_export, context.keyspace.now_ms)
+        job = Job(name, slots, source, target, is_export, context.keyspace.now_ms)
+        self.jobs[name] = job
         return job
 
     def _run(self, job: Job, steps: Steps) -> None:
@@ -197,6 +200,7 @@ class SlotMigrations:
         self._context.log(Level.NOTICE, f"{job} is in progress.")
         if job.is_export:
             self._context.record(Kind.MIGRATION, f"started a migration to {job.target}", job.slots)
+        assert job not in self.running
         self.running[job] = steps
         self.wake()
 
@@ -228,7 +232,7 @@ class SlotMigrations:
             delays.append(WAIT)
         else:
             self.journal.publish()
-            self._adopt_records()
+            self._resume_saved_handoffs()
             self._watch_replicas()
             for job, steps in list(self.running.items()):
                 if (delay_ms := next(steps, None)) is None:
@@ -259,7 +263,7 @@ class SlotMigrations:
             or self._view.feigns_failure
         )
 
-    def _adopt_records(self) -> None:
+    def _resume_saved_handoffs(self) -> None:
         """Continue the migrations from before a restart or a promotion."""
         for handoff in self.journal.handoffs.values():
             if self.jobs.get(handoff.name) not in self.running:
@@ -281,7 +285,8 @@ class SlotMigrations:
         since = self._lacks_replica_since
         self._lacks_replica_since = {job: since.get(job, steady_ms) for job in self.running if silent}
         for job in self.running:
-            if steady_ms - self._lacks_replica_since.get(job, steady_ms) <= REPLICA_TIMEOUTS * timeout_ms:
+            waited_ms = steady_ms - self._lacks_replica_since.get(job, steady_ms)
+            if waited_ms <= REPLICA_TIMEOUTS * timeout_ms:
                 job.obstacle = ""
             elif self._can_roll_back(job):
                 job.decide(State.FAILED, f"Replica {silent[0]} is not in sync")
@@ -306,6 +311,7 @@ class SlotMigrations:
         yield from self._completion.steps(job)
 
     def _end_transfer(self, job: Job) -> None:
+        """Stop receiving or collecting a migration's writes. Its cleanup may still follow."""
         if (importer := self._importers.pop(job, None)) is not None:
             importer.disconnect()
         if self._exporters.pop(job, None) is not None:
@@ -323,7 +329,8 @@ class SlotMigrations:
         job.decide(State.FAILED, reason_if_not_moved)
         assert job.outcome is not None
         job.ended_ms = context.keyspace.now_ms
-        job.obstacle = job.disk_obstacle = ""
+        job.obstacle = ""
+        job.disk_obstacle = ""
         job.enter(job.outcome, job.ended_ms)
         level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
@@ -332,7 +339,8 @@ class SlotMigrations:
         if job.on_ended is not None:
             job.on_ended(job)
         finished = [each.name for each in self.jobs.values() if each not in self.running]
-        for name in finished[: max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)]:
+        excess = max(len(finished) - context.config.cluster_slot_migration_log_max_len, 0)
+        for name in finished[:excess]:
             del self.jobs[name]
 
     def _track_pauses(self) -> None:
@@ -361,6 +369,7 @@ class SlotMigrations:
         self._cluster.update_gates()
 
     def _collect(self, database: int, argv: Sequence[bytes]) -> None:
+        """Pass a propagated write to the export of its slot, if there is one."""
         if (slot := self._slot_of(database, argv)) is not None:
             for job, exporter in self._exporters.items():
                 if job.slots >> slot & 1:

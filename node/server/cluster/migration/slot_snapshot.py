@@ -1,12 +1,10 @@
 """Encodes a snapshot of some slots as messages for the target.
 
 Small values go to a Shoal node in RDB format, which is fastest. A large value becomes a series of commands,
-so that neither the target nor its replicas have to handle it in one turn. Valkey accepts only commands.
+so that neither the target nor its replicas have to handle it all at once. Valkey accepts only commands.
 A large value of a plug-in's type that has no such commands goes in RDB format too, in pieces.
 A database above 0 moves as a whole. Its module data outside keys (`own_data`), such as index definitions,
 precedes its keys, so that the target's indexes are complete when the keys are.
-
-A *turn* is one iteration of the event loop.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration import protocol
 
 STEP_BYTES = 60 * 1024
-"""The target reads this much in one turn."""
+"""The target reads this much in one turn of its event loop."""
 MAX_MESSAGE_BYTES = 4 * STEP_BYTES
 """After a stall, many keys have been written early. The target makes room only between messages."""
 LARGE_BYTES = 1024 * 1024

@@ -31,6 +31,7 @@ class Snapshots:
         return bool(config.save) and not config.appendonly
 
     def schedule(self) -> None:
+        """Request a snapshot without waiting, as a replica does when its primary has ended a migration."""
         if self.are_needed:
             self._rdb.save_scheduled = True
 

@@ -1,8 +1,4 @@
-"""What the source and the target of an atomic slot migration have in common.
-
-The *grant* is the source's permission for the target to claim the slots. `_databases` has database 0, and
-then those that move as a whole with one of the slots.
-"""
+"""What the source and the target of an atomic slot migration have in common."""
 
 from __future__ import annotations
 
@@ -25,8 +21,12 @@ class Transfer(ABC):
         self.job = job
         self._peer = peer
         self._databases = context.keyspace.moving_with(job.slots)
+        self._whole_databases = self._databases[1:]
+        """Those above 0, which move whole with the one slot that routes them."""
         self._flushes = self._count_flushes()
-        self._heard_ms = self._acked_ms = self._entered_ms = context.keyspace.steady_ms
+        self._heard_ms = context.keyspace.steady_ms
+        self._ack_sent_ms = context.keyspace.steady_ms
+        self._entered_ms = context.keyspace.steady_ms
 
     @abstractmethod
     def steps(self) -> Steps:
@@ -34,7 +34,7 @@ class Transfer(ABC):
 
     @abstractmethod
     def roll_back(self) -> None:
-        """Undo a transfer that ended before the grant."""
+        """Undo a transfer that ended before the source allowed the target to claim the slots."""
 
     @abstractmethod
     def _send(self, *args: bytes) -> None:
@@ -53,27 +53,29 @@ class Transfer(ABC):
             raise MigrationError("A slot was opened with CLUSTER SETSLOT")
         if self._peer.fail or not self._peer.is_primary or self._peer.id not in view.nodes:
             raise MigrationError(f"Connection lost to {self._peer.id}: it is no longer a working primary")
-        if self._databases[1:] and (reason := self._journal.why_databases_cannot_move()):
+        if self._whole_databases and (reason := self._journal.why_databases_cannot_move()):
             raise MigrationError(reason)
         if self._journal.save_error:
             raise MigrationError(f"nodes.conf cannot be saved: {self._journal.save_error}")
         if steady_ms - self._heard_ms > context.config.repl_timeout * 1000 + protocol.ACK_EVERY_MS:
             raise MigrationError("Timed out after too long with no interaction")
-        if steady_ms - self._acked_ms >= protocol.ACK_EVERY_MS:
-            self._acked_ms = steady_ms
+        if steady_ms - self._ack_sent_ms >= protocol.ACK_EVERY_MS:
+            self._ack_sent_ms = steady_ms
             self._send(protocol.ACK)
 
     def _count_flushes(self) -> int:
         return sum(database.flushes for database in self._databases)
 
-    def _heard(self) -> None:
+    def _note_input(self) -> None:
+        """Note a sign of life from the peer, which restarts the timeout."""
         keyspace = self._context.keyspace
         self._heard_ms = keyspace.steady_ms
         self.job.acked_ms = keyspace.now_ms
 
     def _start(self, state: State) -> None:
+        """Enter the first state in which data flows."""
         self.job.started_ms = self._context.keyspace.now_ms
-        self._acked_ms = self._context.keyspace.steady_ms
+        self._ack_sent_ms = self._context.keyspace.steady_ms
         self._enter(state)
 
     def _enter(self, state: State) -> None:
@@ -81,6 +83,6 @@ class Transfer(ABC):
         self.job.enter(state, self._context.keyspace.now_ms)
 
     @property
-    def _state_ms(self) -> int:
+    def _time_in_state_ms(self) -> int:
         """How long the job has been in its state."""
         return self._context.keyspace.steady_ms - self._entered_ms

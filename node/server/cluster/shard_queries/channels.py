@@ -1,7 +1,6 @@
-"""The connections on which queries reach the primaries. They stay open, and requests are pipelined.
+"""The connections on which a query for all shards, such as FT.SEARCH, reaches the primaries.
 
-A *query* is a command, such as FT.SEARCH, that this node scatters to all shards. Its *scope* tells a shard
-which slots to answer for, and which keys the client may access.
+They stay open, and requests are pipelined.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ LONG_LANES = range(16)
 
 
 class Channel:
-    """One connection. Each request is two commands: its scope, and the query.
+    """One connection. Each request is two commands: its scope (slots and key patterns), and the query.
 
     No request leaves before the node has accepted an empty scope. A server without scopes would otherwise run
     the query for all of its keys, whatever the client's ACL rules.

@@ -91,7 +91,8 @@ class ShardQueries:
         timeout_ms = query.timeout_ms or reply_timeout_ms(context)
         gather = ScatterGather(query, readable, writable, context.keyspace.steady_ms, timeout_ms)
         if session is not None and blocked is None:
-            self._blocked.block(session, blocked := Blocked(BlockReason.SHARDS))
+            blocked = Blocked(BlockReason.SHARDS)
+            self._blocked.block(session, blocked)
         self._waiting[gather] = _Waiting(session, blocked, self._table.find(list(query.command)).is_write)
         self._send_due(gather)
         if len(self._waiting) == 1:
@@ -152,6 +153,7 @@ class ShardQueries:
         gather.is_abandoned = True
 
     def _finish(self, gather: ScatterGather, session: Session | None) -> None:
+        """End a query and reply to its client, unless the merge has started another query."""
         self._forget(gather)
         reply = self._reply_to(gather)
         if session is not None and reply is not NO_REPLY:
@@ -161,7 +163,8 @@ class ShardQueries:
         """Merge the shards' answers into the client's reply, or return the query's error."""
         query = gather.query
         answers = gather.answers
-        if gather.error is not None and not (query.allows_partial and (answers or not query.by_slot)):
+        has_partial_reply = query.allows_partial and (answers or not query.by_slot)
+        if gather.error is not None and not has_partial_reply:
             return gather.error
         try:
             return query.merge(answers)

@@ -24,6 +24,7 @@ from shoal.node.server.cluster.shard_queries.scope import Scope
 FIRST_RETRY_MS = 2
 MAX_RETRY_MS = 100
 REFUSAL_MS = 1000
+"""A shard that has not refused a request for this long is taken to be working on it."""
 TRANSIENT_ERRORS = ("BUSY ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "READONLY ", "TRYAGAIN ")
 NOT_SERVED = "CLUSTERDOWN Hash slot not served"
 
@@ -106,7 +107,8 @@ class ScatterGather:
         if now_ms >= self.retry_at_ms:
             requests += self._ask_owners(view, now_ms) if self.query.by_slot else self._ask_primaries(view)
         self._asked += [request.node for request in requests]
-        self._asked_ms = now_ms if requests else self._asked_ms
+        if requests:
+            self._asked_ms = now_ms
         return requests
 
     def _ask_targets(self, view: ClusterView) -> list[ShardRequest]:
@@ -184,10 +186,12 @@ class ScatterGather:
         """
         self._asked.remove(request.node)
         former = self.query.former
-        if former and self.query.by_slot and error == former[0] and request.command is self.query.command:
+        may_fall_back = self.query.by_slot and request.command is self.query.command
+        needs_every_slot = self.query.by_slot and not self.query.allows_partial
+        if may_fall_back and former and error == former[0]:
             self._commands[request.node] = former[1]
             self._retry(request.scope.slots, error, now_ms)
-        elif error.startswith(TRANSIENT_ERRORS) and self.query.by_slot and not self.query.allows_partial:
+        elif error.startswith(TRANSIENT_ERRORS) and needs_every_slot:
             self._retry(request.scope.slots, error.removeprefix("TRYAGAIN "), now_ms)
         else:
             self._fail(CommandError(error))

@@ -1,7 +1,7 @@
-"""The shard's side of a query: which keys it answers for, and how it says so.
+"""A shard's side of a query for all shards, such as FT.SEARCH: which keys it answers for.
 
-A *query* is a command, such as FT.SEARCH, that one node scatters to all shards. An *open* slot is migrating
-key by key. Its source lists the keys that it has answered for, so that the target can leave them out.
+While a slot is open for a migration key by key, its source lists the keys that it has answered for, so that
+the target can leave them out.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class Scope:
     """The keys of open slots for which another shard has answered."""
 
     def command(self, node_id: str) -> list[bytes]:
+        """Build the SHARD-SCOPE that precedes a query to this node."""
         head = COMMAND, node_id.encode(), _ASKING if self.is_asking else _OWNED, bits_to_bitmap(self.slots)
         counts = b"%d" % len(self.readable), b"%d" % len(self.writable)
         return [*head, *counts, *self.readable, *self.writable, *self.answered_keys]

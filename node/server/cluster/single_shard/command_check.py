@@ -1,6 +1,6 @@
-"""Tells a client of a single shard that it has reached the wrong node, in a way that it understands.
+"""With `cluster-single-shard`, tells a client that it has reached the wrong node, in a way it understands.
 
-How it arises: plain clients and cluster clients send the same commands, so a node cannot tell them apart.
+How it arises: clients with and without cluster support send the same commands, so they look alike.
 Why it matters: after READONLY, a Sentinel client looks for the primary, but a cluster client keeps its slot
 map for ever. MOVED and CLUSTERDOWN are the other way around: they end a Celery worker, for example.
 The rule: both kinds look again after a lost connection. So a node closes the connection, without running the
@@ -18,8 +18,6 @@ so it then gets MOVED.
 
 The *primary endpoint*, a test address that follows the primary, imitates a standalone Redis. So its clients
 are exempt from rule 1 and from MOVED.
-
-A *single shard* is a cluster whose only primary also serves *plain clients*, which have no cluster support.
 """
 
 from __future__ import annotations

@@ -68,7 +68,8 @@ class SentinelEvents:
             self._announce_switch(former, primary)
             before = [fact for fact in before if fact.role == "sentinel"]
         for fact in before:
-            if fact not in self._facts and fact.name != fact.role:
+            has_end_event = fact.name != fact.role  # there is no -slave or -sentinel
+            if has_end_event and fact not in self._facts:
                 self._announce(f"-{fact.name}".encode(), fact, primary)
         for fact in self._facts:
             if fact not in before:
@@ -80,6 +81,7 @@ class SentinelEvents:
             session.send(Push([*head, _words(shard.name, *shard.address(former), *shard.address(primary))]))
 
     def _announce(self, channel: bytes, fact: Fact, primary: Node) -> None:
+        """Send an event in Sentinel's format, with the addresses that suit each subscriber."""
         for session, head in self._listeners(channel):
             shard = SentinelView(self._context, session)
             words: list[str | int] = [shard.name, *shard.address(primary)]
@@ -104,6 +106,7 @@ class SentinelEvents:
 
 
 def _facts(shard: SentinelView, primary: Node) -> Iterator[Fact]:
+    """Yield which replicas and Sentinels exist now, and which nodes are down."""
     if shard.is_down(primary):
         yield Fact("sdown", "master", primary)
     if primary.fail:

@@ -20,6 +20,7 @@ def await_failover(clients: BlockedClients, session: Session) -> Reply:
 
 
 def answer_failover(clients: BlockedClients, error: str) -> None:
+    """Reply to all waiting clients, once the cluster's state machine knows the outcome."""
     for session in clients.waiting_for(BlockReason.FAILOVER):
         if error:
             clients.end_wait_soon(session, CommandError(error))

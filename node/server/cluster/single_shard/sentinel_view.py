@@ -58,6 +58,7 @@ class SentinelView:
         return None if self._cluster is None else self._cluster.report_of(node)
 
     def sentinel_address(self, node: Node) -> tuple[str, int] | None:
+        """Where a node answers as a Sentinel. None if the client needs a Sentinel port that it lacks."""
         host, port = self.address(node)
         if not self._on_sentinel_port:
             return host, port

@@ -2,10 +2,6 @@
 
 With `cluster-single-shard`, it does so while its shard has all slots and none is moving (`serves_any_slot`).
 Commands may then span slots, and use databases above 0 (`has_databases`).
-
-The *gates* are the flags that are checked before a command runs. A *link* is a connection from a node's
-proxy, which serves *plain clients*. A *whole database* is one above 0 whose keys all live on one shard, the
-owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -45,11 +41,12 @@ def check_slots_may_move(context: ServerContext) -> None:
 
 
 def _other_databases_in_use(context: ServerContext) -> list[int]:
+    """Return the databases above 0 that have keys, unless `cluster-whole-databases` ties them to a slot."""
     return [db.index for db in context.keyspace.databases[1:] if len(db) and db.home_slot is None]
 
 
 class SingleShard:
-    """Keeps `serves_any_slot`, `has_databases` and `demoted_ms` of the gates in line with the view."""
+    """Derives `serves_any_slot`, `has_databases` and `demoted_ms`, which commands check, from the view."""
 
     def __init__(
         self, context: ServerContext, view: ClusterView, blocked: BlockedClients, outage: Outage
@@ -79,9 +76,9 @@ class SingleShard:
             gates.is_shard_replica = is_replica
             for session in self._context.sessions.values():
                 session.reads_replica = False
-        is_alone = no_slot_moves and (sole_owner(view) is not None or not view.assigned_bits)
+        is_unsharded = no_slot_moves and (sole_owner(view) is not None or not view.assigned_bits)
         # If an operator has taken a slot by force, the keys must stay within reach.
-        gates.has_databases = is_alone or bool(_other_databases_in_use(self._context))
+        gates.has_databases = is_unsharded or bool(_other_databases_in_use(self._context))
         if served_any_slot and not gates.serves_any_slot:
             self._end_waits_across_slots()
             self._disconnect_tracking_links()
@@ -106,7 +103,7 @@ class SingleShard:
     def _disconnect_tracking_links(self) -> None:
         """Close the proxy's links that use client tracking in database 0.
 
-        Their plain clients would not hear of a key that is created on the target of a moving slot.
+        The proxy's clients would not hear of a key that is created on the target of a moving slot.
         """
         for session in self._context.sessions.values():
             if session.is_link and session.tracker is not None and not session.db.index:
@@ -128,7 +125,7 @@ class SingleShard:
         """
         for reason in (BlockReason.KEYS, BlockReason.OUTAGE):
             for session in self._blocked.waiting_for(reason):
-                # A link's commands are refused instead, and its proxy retries them.
+                # On a link from a proxy, commands are refused instead, and the proxy retries them.
                 if not (session.is_link or self._stays_on_replica(session)):
                     self._blocked.forget(session)
                     session.close_after_reply()
