@@ -152,16 +152,27 @@ class BloomFilter(filter_loops.Bloom, Filter):
         layers = [filled_from(filter_loops.Layer(*Shape.of(layer)), layer) for layer in self.layers]
         return type(self)(layers, self.options, self.expansion)
 
+    def _saved_shapes(self) -> list[Shape]:
+        """Return the shapes of the layers, with fewer than `MAX_COUNT` items in all."""
+        shapes = []
+        room = MAX_COUNT - 1
+        for shape in map(Shape.of, self.layers):
+            shapes.append(shape if shape.items <= room else shape._replace(items=room))
+            room -= shapes[-1].items
+        return shapes
+
     def header(self) -> bytes:
-        shapes = map(Shape.of, self.layers)
+        shapes = self._saved_shapes()
+        items = sum(shape.items for shape in shapes)
         rows = (_LAYER.pack(*shape[:4], _bits_per_item(shape.error), *shape[4:]) for shape in shapes)
-        return _HEADER.pack(self.items, len(self.layers), self.options, self.expansion) + b"".join(rows)
+        return _HEADER.pack(items, len(shapes), self.options, self.expansion) + b"".join(rows)
 
     def save(self) -> Iterator[Item]:
-        yield from (self.items, len(self.layers), self.options, self.expansion)
-        for layer in self.layers:
+        shapes = self._saved_shapes()
+        yield from (sum(shape.items for shape in shapes), len(shapes), self.options, self.expansion)
+        for layer, shape in zip(self.layers, shapes, strict=True):
             yield from (layer.capacity, layer.error, layer.hashes, _bits_per_item(layer.error))
-            yield from (Shape.of(layer).bits, layer.exponent, as_item(layer), layer.count)
+            yield from (shape.bits, layer.exponent, as_item(layer), shape.items)
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:

@@ -79,7 +79,9 @@ class CuckooFilter(filter_loops.Cuckoo, Filter):
     def describe(self) -> Header:
         first = self.tables[0]
         sizes = len(self.tables), first.bucket_size
-        return Header(self.items, first.buckets, self.deletes, *sizes, self.max_iterations, self.expansion)
+        items = min(self.items, MAX_COUNT - 1)
+        deletes = min(self.deletes, MAX_COUNT - 1)
+        return Header(items, first.buckets, deletes, *sizes, self.max_iterations, self.expansion)
 
     def work_per_item(self) -> int:
         return len(self.tables) * (30 + 14 * self.tables[0].bucket_size)

@@ -24,7 +24,7 @@ from shoal.plugin import (
 
 INT64_MAX, UINT32_MAX = (1 << 63) - 1, (1 << 32) - 1
 MAX_COUNT = 1 << 62
-"""Of the items in a loaded value, so that it can count on."""
+"""Loaded counters are below this, so they cannot overflow. Saving caps them, so the value loads again."""
 MAX_FILTER_BYTES = (4 << 30) - 1
 MAX_SKETCH_BYTES = 256 << 20
 """The other types have no LOADCHUNK, so they must fit in one RESTORE."""

@@ -50,7 +50,8 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         view = self.viewed()
         capacity = centroid_loops.capacity_for(self.compression)
         head = float(self.compression), self.minimum, self.maximum, capacity
-        counts = len(view.means), 0, view.compressions, float(view.total), 0.0
+        compressions = min(view.compressions, MAX_COUNT - 1)
+        counts = len(view.means), 0, compressions, float(view.total), 0.0
         return iter((*head, *counts, *view.means, *view.weights))
 
     @classmethod

@@ -13,6 +13,7 @@ import hiredis
 import pytest
 
 from shoal.node.dataset.dataset_check import check_dataset
+from shoal.node.modules.probabilistic.sketch import MAX_COUNT
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_length, seal
 from shoal.type_kit import CHECKS, check_type
@@ -211,9 +212,9 @@ def expect_usable(server, name):
     ask(server, "DEL", "b")
 
 
-def server_with(name):
+def server_with(name, count=40):
     server, sample = Ours(maxmemory=20 << 20), SAMPLES[name]
-    replies(server, [sample.create("a", SMALL), sample.write("a", range(40))])
+    replies(server, [sample.create("a", SMALL), sample.write("a", range(count))])
     return server, server.server.keyspace.databases[0].stored(b"a")
 
 
@@ -245,3 +246,26 @@ def test_a_damaged_header_is_refused_or_usable(name):
         else:
             expect_usable(server, name)
     assert 0 < refused < MUTATIONS
+
+
+@pytest.mark.parametrize(
+    ("name", "counters", "write"),
+    [
+        ("bloom", (0, -1), ("BF.ADD", "b", 2)),
+        ("cuckoo", (2,), ("CF.ADD", "b", 2)),
+        ("cuckoo", (3,), ("CF.DEL", "b", 1)),
+        ("tdigest", (6,), ("TDIGEST.ADD", "b", 2)),
+    ],
+)
+def test_a_value_that_counts_past_the_limit_of_the_loader_still_loads(name, counters, write):
+    server, value = server_with(name, count=2)
+    items = [item for item in value.save() if item is not None]
+    for at in counters:
+        items[at] = MAX_COUNT - 1
+    assert ask(server, "RESTORE", "b", 0, payload_of(value, items)) == b"OK"
+    assert ask(server, *write) in (1, b"OK")
+    assert ask(server, "RESTORE", "c", 0, ask(server, "DUMP", "b")) == b"OK"
+    assert ask(server, *SAMPLES[name].read("c")) == ask(server, *SAMPLES[name].read("b"))
+    if name != "tdigest":
+        header = server.server.keyspace.databases[0].stored(b"b").header()
+        assert ask(server, value.load_command, "d", 1, header) == b"OK"
