@@ -4,7 +4,7 @@ How it arises: a node does not return, or an operator wants it gone.
 Why it matters: it may have the last copy of some writes. And the source of a migration resumes when the
 target's whole shard is forgotten, although that shard may have served the slots since.
 The rule:
-- A node of a shard is forgotten once the primary answers, and has all its replicas without that node.
+- A node of a shard is forgotten once all primaries answer, and its own has all its replicas without it.
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.cluster.layout.planning.inventory import NO_STATUS, Group, Inventory, Member
+from shoal.cluster.layout.planning.inventory import NO_OWNER, NO_STATUS, Group, Inventory, Member
 from shoal.cluster.layout.planning.steps import Action, Obstacle, Step
 
 
@@ -46,6 +46,7 @@ def _decommission(inventory: Inventory, group: Group, node: Member, *, is_draini
     return (
         _why_data_needs(inventory, group, node, is_draining=is_draining)
         or _why_quorum_needs(inventory, group, node)
+        or _why_shard_is_uncertain(inventory, group, node)
         or Step(Action.FORGET, other=node.id)
     )
 
@@ -81,6 +82,20 @@ def _why_quorum_needs(inventory: Inventory, group: Group, node: Member) -> Obsta
     if node.is_needed_for_quorum:
         return f"{node.id} stays, because there are too few other voters"
     return ""
+
+
+def _why_shard_is_uncertain(inventory: Inventory, group: Group, node: Member) -> Obstacle:
+    """Explain why a lost node may hold a needed copy of another shard. Empty if it cannot.
+
+    It may have changed shards while we were down, and gossip does not say whom a node follows. Only the
+    status of its new primary would name it (see detach.py).
+    """
+    if not node.is_lost or group.relies_on(node):
+        return ""
+    for shard in inventory.shards:
+        if shard.primary.status is NO_STATUS:
+            return f"{node.id} stays until {shard.primary.id} answers"
+    return "" if inventory.covers_all_slots else NO_OWNER
 
 
 def _hand_over(shard: Group) -> Step | Obstacle:

@@ -372,3 +372,21 @@ def test_a_replica_with_the_keys_of_an_import_is_told_of_the_claim():
     fleet.restart(replica)
     fleet.add()
     assert final_value(fleet) == "old"
+
+
+def test_a_lost_replica_is_not_forgotten_while_another_shard_is_down():
+    """It may have moved to that shard while the node that would forget it was down."""
+    fleet = three_shards(spares=1)
+    other_shard = [fleet.owner_of(16383), replica_of(fleet, fleet.owner_of(16383))]
+    primary = fleet.owner_of(0)
+    lost = replica_of(fleet, primary)
+    lost_id = lost.id
+    for node in other_shard:
+        node.kill()
+    fleet.run(LONG_MS)
+    lost.kill()
+    fleet.run(2 * LONG_MS)
+    assert {node.is_working for node in primary.view.myself.replicas} == {True, False}
+    for node in other_shard:
+        fleet.restart(node)
+    fleet.run_until(lambda: lost_id not in primary.view.nodes, "it is forgotten")
