@@ -63,7 +63,7 @@ async def run_del_node(
         node = (await cluster.load()).find(node.id)
         if node.entry.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
-        if node.entry.is_primary and node.keys:
+        if node.entry.is_primary and await _has_keys(cluster, node):
             # Its peers would drop their marks of open slots, and clients could not reach these keys.
             raise CliError(
                 f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
@@ -92,6 +92,11 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
     for line in moving_databases(view, moves):
         printer.line(line)
     return moves
+
+
+async def _has_keys(cluster: Cluster, node: LiveNode) -> bool:
+    """Whether the node has keys. Raises ReplyError if it refuses DBSIZE, which leaves `node.keys` at 0."""
+    return bool(node.keys or await cluster.connection(node.id).call("DBSIZE"))
 
 
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
