@@ -55,7 +55,7 @@ def _has_positional_address(command: ArgumentParser) -> bool:
 def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
     """Rewrite host and port options as the command's positional HOST:PORT."""
     own = command._option_string_actions.keys() - {"-h"}
-    parts = _take_parts(command, args, [name for name in _PARTS if name not in own])
+    parts = _take_host_and_port(command, args, [name for name in _PARTS if name not in own])
     if not parts:
         return _mark_omitted_seed(command, args)
     address = f"{parts.get('host', LOCAL_HOST)}:{parts.get('port', DEFAULT_PORT)}"
@@ -64,16 +64,18 @@ def _as_positional(command: ArgumentParser, args: list[str]) -> list[str]:
     others = sum(action.nargs != REMAINDER for action in positionals) - 1
     if any(ADDRESS.fullmatch(args[index]) for index in found[others:]):
         command.error(_GIVEN_TWICE)
-    is_second = len(positionals) == 2 and positionals[1].dest == "seeds"
-    if is_second and not found:  # as in `shoal why -p 7001`
+    address_is_second = len(positionals) == 2 and positionals[1].dest == "seeds"
+    if address_is_second and not found:  # as in `shoal why -p 7001`
         return [address, OMITTED_SEED, *args]
-    at = found[0] + is_second if found and len(positionals) == 2 else 0
+    at = 0
+    if found and len(positionals) == 2:
+        at = found[0] + 1 if address_is_second else found[0]
     return [*args[:at], address, *args[at:]]
 
 
 def _as_options(command: ArgumentParser, args: list[str]) -> list[str]:
     """Rewrite a positional address, -h and -p as the command's --host and --port."""
-    parts = _take_parts(command, args, list(_PARTS))
+    parts = _take_host_and_port(command, args, list(_PARTS))
     end = args.index("--") if "--" in args else len(args)
     found = _positional_indexes(command, args[:end])
     if found and ADDRESS.fullmatch(word := args[found[0]]):
@@ -83,13 +85,15 @@ def _as_options(command: ArgumentParser, args: list[str]) -> list[str]:
             address = parse_address(args.pop(found[0]))
         except ValueError as problem:
             command.error(str(problem))
-        parts |= {"port": str(address.port)} | ({"host": address.host} if ":" in word else {})
+        parts["port"] = str(address.port)
+        if ":" in word:
+            parts["host"] = address.host
     if "--host" not in command._option_string_actions and parts.get("host") in (LOCAL_HOST, "localhost"):
         del parts["host"]
     return [*(f"--{name}={value}" for name, value in parts.items()), *args]
 
 
-def _take_parts(command: ArgumentParser, args: list[str], names: Sequence[str]) -> dict[str, str]:
+def _take_host_and_port(command: ArgumentParser, args: list[str], names: Sequence[str]) -> dict[str, str]:
     """Remove these options from `args`, and return the host and the port that they give."""
     has_remainder = any(action.nargs == REMAINDER for action in _positionals(command))
     parts: dict[str, str] = {}
@@ -111,6 +115,7 @@ def _take_parts(command: ArgumentParser, args: list[str], names: Sequence[str]) 
 
 
 def _is_value_of(name: str, value: str) -> bool:
+    """Whether the word after an option is its value. `-h 7000` asks for help, since 7000 is no host."""
     if not value or value.startswith("-"):
         return False
     return name != "-h" or (is_host(value) and not value.isdecimal())
@@ -132,7 +137,7 @@ def _mark_omitted_seed(command: ArgumentParser, args: list[str]) -> list[str]:
         is_omitted = word[:1].isalpha() and ":" not in word  # the name of a command
     else:
         is_omitted = len(found) == 1 and not (second.dest == "directory" and ADDRESS.fullmatch(word))
-    at = found[0] + (first.dest != "seeds")
+    at = found[0] if first.dest == "seeds" else found[0] + 1
     return [*args[:at], OMITTED_SEED, *args[at:]] if is_omitted else args
 
 
@@ -148,6 +153,7 @@ def _positional_indexes(command: ArgumentParser, args: Sequence[str]) -> list[in
 
 
 def _takes_value(command: ArgumentParser, arg: str) -> bool:
+    """Whether the argument is an option that takes a value, or an abbreviation of one."""
     options = {name: action.nargs != 0 for name, action in command._option_string_actions.items()}
     abbreviated = (value for name, value in options.items() if len(arg) > 2 and name.startswith(arg))
     return options.get(arg, any(abbreviated))

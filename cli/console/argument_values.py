@@ -83,10 +83,9 @@ def ranges(text: str) -> Sequence[tuple[int, int]]:
 def weight(text: str) -> tuple[str, Fraction]:
     """Parse `NODE=WEIGHT`, with the weight as an exact fraction."""
     node, _, weight = text.rpartition("=")
+    is_decimal = len(weight) < 20 and weight.replace(".", "", 1).isdigit()
     try:
-        value = (
-            Fraction(weight) if len(weight) < 20 and weight.replace(".", "", 1).isdigit() else Fraction(-1)
-        )
+        value = Fraction(weight) if is_decimal else Fraction(-1)
     except ValueError:
         value = Fraction(-1)
     if not node or value < 0:

@@ -130,8 +130,11 @@ def _server_details(report: NodeReport) -> dict[str, str]:
     hits = report.number("keyspace_hits")
     misses = report.number("keyspace_misses")
     limit = report.number("maxmemory")
-    evicted, expired, blocked = map(report.number, ("evicted_keys", "expired_keys", "blocked_clients"))
-    received, sent = (size(1024 * report.number(f"instantaneous_{way}_kbps")) for way in ("input", "output"))
+    evicted = report.number("evicted_keys")
+    expired = report.number("expired_keys")
+    blocked = report.number("blocked_clients")
+    received = size(1024 * report.number("instantaneous_input_kbps"))
+    sent = size(1024 * report.number("instantaneous_output_kbps"))
     spikes = (f"{each.event} {each.milliseconds:,} ms, {_ago(report, each.time)}" for each in report.spikes)
     return {
         "Server": server_name(report),

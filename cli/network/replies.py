@@ -54,9 +54,9 @@ class ReplyParser:
     def __init__(self, limits: Limits | None = None) -> None:
         self.limits = limits or Limits()
         self._buffer = bytearray()
-        self._at = 0
-        self._searched = 0
-        self._open: list[_OpenArray] = []
+        self._position = 0
+        self._searched_to = 0
+        self._open_arrays: list[_OpenArray] = []
         self._spent_bytes = 0
         self._spent_elements = 0
 
@@ -73,31 +73,31 @@ class ReplyParser:
                 replies.append(whole)
                 self._spent_bytes = 0
                 self._spent_elements = 0
-        del self._buffer[: self._at]
-        self._searched = max(self._searched - self._at, 0)
-        self._at = 0
+        del self._buffer[: self._position]
+        self._searched_to = max(self._searched_to - self._position, 0)
+        self._position = 0
         return replies
 
     def _place(self, value: Reply | _OpenArray) -> Reply | _Incomplete:
         """Put a value into the innermost open array, closing every array this completes."""
         if isinstance(value, _OpenArray):
-            if len(self._open) >= self.limits.depth:
+            if len(self._open_arrays) >= self.limits.depth:
                 raise MalformedReplyError(f"the server's reply nests deeper than {self.limits.depth} arrays")
             if value.missing:
-                self._open.append(value)
+                self._open_arrays.append(value)
                 return _INCOMPLETE
             value = value.items
-        while self._open:
-            innermost = self._open[-1]
+        while self._open_arrays:
+            innermost = self._open_arrays[-1]
             innermost.items.append(value)
             innermost.missing -= 1
             if innermost.missing:
                 return _INCOMPLETE
-            value = self._open.pop().items
+            value = self._open_arrays.pop().items
         return value
 
     def _next_value(self) -> Reply | _OpenArray | _Incomplete:
-        start = self._at
+        start = self._position
         line = self._line()
         if line is None:
             return _INCOMPLETE
@@ -117,15 +117,15 @@ class ReplyParser:
 
     def _line(self) -> bytes | None:
         """The next line without its CR LF, or None if it has not arrived."""
-        end = self._buffer.find(b"\r\n", max(self._at, self._searched))
-        length = (end if end >= 0 else len(self._buffer)) - self._at
+        end = self._buffer.find(b"\r\n", max(self._position, self._searched_to))
+        length = (end if end >= 0 else len(self._buffer)) - self._position
         if length > self.limits.line:
             raise MalformedReplyError(f"the server sent a line of more than {self.limits.line} bytes")
         if end < 0:
-            self._searched = max(len(self._buffer) - 1, 0)
+            self._searched_to = max(len(self._buffer) - 1, 0)
             return None
-        line = bytes(self._buffer[self._at : end])
-        self._at = end + 2
+        line = bytes(self._buffer[self._position : end])
+        self._position = end + 2
         self._spend(length + 2)
         return line
 
@@ -140,16 +140,16 @@ class ReplyParser:
             return None
         if not 0 <= length <= self.limits.bulk:
             raise MalformedReplyError(f"the server announced a string of {length} bytes")
-        end = self._at + length
+        end = self._position + length
         if len(self._buffer) < end + 2:
-            self._spent_bytes -= self._at - start
-            self._at = start
-            self._searched = start
+            self._spent_bytes -= self._position - start
+            self._position = start
+            self._searched_to = start
             return _INCOMPLETE
         if self._buffer[end : end + 2] != b"\r\n":
             raise MalformedReplyError("the server sent a string that does not end where it should")
-        value = bytes(self._buffer[self._at : end])
-        self._at = end + 2
+        value = bytes(self._buffer[self._position : end])
+        self._position = end + 2
         self._spend(length + 2)
         return value
 

@@ -1,4 +1,4 @@
-"""What the clients of a node did between two reports. No I/O."""
+"""What the clients of a node did between two polls. No I/O."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ MERGE_SECONDS = 10
 class Event:
     note: Note
     time: float
-    witnesses: dict[str, int]
+    observers: dict[str, int]
     """The ids of the nodes that recorded it, each with its own id for the event."""
 
 
@@ -29,26 +29,28 @@ class Timeline:
         """All events, oldest first."""
         return sorted(self._events, key=lambda event: event.time)
 
-    def add(self, witness: str, seen: NodeEvent) -> None:
+    def add(self, observer: str, seen: NodeEvent) -> None:
         """Add an event that one node has seen, merging it with other nodes' reports of the same.
 
         Adding an event of CLUSTER EVENTS again only updates its slots.
         """
         similar = self._by_subject.setdefault(_subject(seen.note), [])
-        matches = [event for event in similar if _is_same(event, witness, seen)]
+        matches = [event for event in similar if _is_same(event, observer, seen)]
         if not matches:
-            similar.append(Event(seen.note, seen.first, {witness: seen.id}))
+            similar.append(Event(seen.note, seen.first, {observer: seen.id}))
             self._events.append(similar[-1])
             self._trim()
             return
-        event = min(matches, key=lambda event: (witness not in event.witnesses, abs(event.time - seen.first)))
-        if witness not in event.witnesses:
-            event.witnesses[witness] = seen.id
+        already_reported = [event for event in matches if observer in event.observers]
+        event = min(already_reported or matches, key=lambda event: abs(event.time - seen.first))
+        if observer not in event.observers:
+            event.observers[observer] = seen.id
             event.time = min(event.time, seen.first)
         text = max(event.note.text, seen.note.text, key=len)
         event.note = event.note._replace(text=text, slots=event.note.slots | seen.note.slots)
 
     def _trim(self) -> None:
+        """Drop the oldest events. It waits for twice the capacity, so that the index is seldom rebuilt."""
         if len(self._events) > 2 * CAPACITY:
             self._events = self.events[-CAPACITY:]
             self._by_subject = {}
@@ -64,9 +66,10 @@ def _subject(note: Note) -> str:
     return note.node if note.kind is Kind.FAIL else note.text
 
 
-def _is_same(event: Event, witness: str, seen: NodeEvent) -> bool:
+def _is_same(event: Event, observer: str, seen: NodeEvent) -> bool:
+    """Whether a node's report is of this event, and not of another one with the same subject."""
     if abs(event.time - seen.first) > MERGE_SECONDS:
         return False
-    if witness not in event.witnesses or seen.note.kind in REPEATING:
+    if observer not in event.observers or seen.note.kind in REPEATING:
         return True
-    return seen.id > 0 and event.witnesses[witness] == seen.id
+    return seen.id > 0 and event.observers[observer] == seen.id

@@ -150,7 +150,7 @@ class SlotMeter:
     def _next_blocks(self, owned: int) -> list[tuple[int, int]]:
         """Return the slot ranges to read in this round.
 
-        A rate needs two reports, so all blocks are due if there has been none.
+        A rate needs two polls, so all blocks are due if there has been none.
         """
         blocks = [(first, first + BLOCK_SLOTS - 1) for first in range(0, SLOT_COUNT, BLOCK_SLOTS)]
         due = blocks[self._round % ROUNDS_PER_SWEEP :: ROUNDS_PER_SWEEP]

@@ -80,7 +80,7 @@ class EventRow:
     slots: tuple[SlotRange, ...]
     seen_by: list[str]
     remark: str
-    """Names the witnesses if they are few. A node that was away learns old news late."""
+    """Names the observers if they are few. A node that was away learns old news late."""
     is_detail: bool
 
     def __str__(self) -> str:
@@ -92,8 +92,8 @@ class EventRow:
 
 def describe_event(event: Event, poll: ClusterPoll) -> EventRow:
     note = event.note
-    seen_by = sorted(map(poll.with_addresses, event.witnesses))
-    is_own = all(map(note.text.startswith, event.witnesses))
+    seen_by = sorted(map(poll.with_addresses, event.observers))
+    is_own = all(map(note.text.startswith, event.observers))
     is_common = len(seen_by) >= majority(len(poll.live))
     return EventRow(
         time=event.time,

@@ -106,16 +106,16 @@ async def test_a_sweep_finds_a_hot_slot_with_a_small_total(autojump_clock):
     assert await meter.measure(1, []) == {}
 
 
-def test_witnesses_are_merged_but_two_failures_stay_apart():
+def test_observers_are_merged_but_two_failures_stay_apart():
     timeline = Timeline()
-    for witness, event_id, moment, reporters in [
+    for observer, event_id, moment, reporters in [
         ("a", 1, 10, ""),
         ("a", 2, 13, ""),
         ("b", 7, 9, "ab"),
         ("b", 8, 14, ""),
     ] * 2:
-        timeline.add(witness, NodeEvent(failed("x", reporters), moment, moment, event_id))
-    assert [(event.time, event.note.text, event.witnesses) for event in timeline.events] == [
+        timeline.add(observer, NodeEvent(failed("x", reporters), moment, moment, event_id))
+    assert [(event.time, event.note.text, event.observers) for event in timeline.events] == [
         (9, "x has failed, as reported by a, b", {"a": 1, "b": 7}),
         (13, "x has failed", {"a": 2, "b": 8}),
     ]
