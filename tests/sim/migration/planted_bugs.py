@@ -76,7 +76,7 @@ def keep_records_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "copy", lambda journal, text: None)
 
 
-@handoff_bug("lost|both shards serve", 5, "stalled-replication", TARGET, b"ESTABLISH")
+@handoff_bug("keys are duplicated", 5, "stalled-replication", SOURCE, b"ESTABLISH")
 def do_not_wait_for_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "_is_replicated", lambda *args: True)
 
