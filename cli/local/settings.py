@@ -93,7 +93,8 @@ def write_settings(path: Path, settings: Mapping[str, str]) -> None:
 def change_settings(path: Path, settings: Mapping[str, str]) -> None:
     """Set directives in a configuration file atomically, and keep all else. Raises OSError.
 
-    The tool does this when it starts or moves local nodes. A running node does not see the change.
+    The tool does this when it starts local nodes, or changes their host or ports.
+    A running node does not see the change.
     """
     kept = re.sub(rf"(?mi)^({'|'.join(settings)})\s.*\n?", "", read_text(path)).rstrip("\n")
     added = "".join(f"{name} {value}\n" for name, value in settings.items())

@@ -13,6 +13,7 @@ from shoal.node.persistence.rdb_source import RdbSource
 def module_digest(payload: bytes) -> str | None:
     """Hash the DUMP payload of a module's value, or return None if it is anything else.
 
+    value_comparison.py uses it to tell whether two servers have the same value for a key.
     The hash ignores the compression, which differs between releases and builds.
     """
     source = RdbSource(payload)

@@ -2,6 +2,7 @@
 
 1. It reads the request, starts the server, and replies with the command's variables.
 2. It serves the control socket, and reads the command's pid each time that starts.
+   The command runs many times if the runner explores faults.
 3. Its input ends when the runner is done or dead. It cleans up, and replies with the faults that never fired.
 """
 

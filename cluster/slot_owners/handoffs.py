@@ -161,7 +161,11 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
 
 
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
-    """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those."""
+    """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those.
+
+    Such an UPDATE is ignored. Slots without an owner do not count here. They are checked when the claim is
+    applied (see `slots_not_in_stream`).
+    """
     assigned = bitmap_to_bits(slots) & view.assigned_bits
     return node is view.myself.primary and bool(slots_not_in_stream(view, assigned))
 
@@ -169,7 +173,9 @@ def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
 def slots_not_in_stream(view: ClusterView, slots: int) -> int:
     """Return the slots that are new to our shard, and that our replication stream has not brought here.
 
-    A slot without an owner may have keys too: its drained source may have been forgotten or made a replica.
+    ownership.py asks this when it applies a claim by another node of our shard. If there are any such slots,
+    we may lack their keys, and must not take over until we have synced. That holds even for a slot that had
+    no owner in our view: its keys may come from a source that was since forgotten or made a replica.
     """
     expected = own_shard(view).slots | view.importing_bits | slots_in_stages(view, Stage.ACCEPTED)
     return slots & ~expected

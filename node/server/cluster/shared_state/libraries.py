@@ -5,7 +5,8 @@ Why it matters: an old snapshot would revive a deleted library, and a replica wo
 The rule: only a primary applies entries, with ordinary commands for its replicas and its AOF. It does so
 again whenever its libraries change in any other way. Libraries without an entry are left alone.
 
-Cluster clients send FUNCTION commands to each primary, so one that `repeats` another node's is not checked.
+Cluster clients send FUNCTION commands to each primary. A duplicate of the command that another node has
+already run (`WriteBatch.repeats`) succeeds without validation, and changes no library.
 """
 
 from __future__ import annotations
