@@ -13,6 +13,7 @@ docs/internals/compiled.md says what keeps the first build short.
 """
 
 import gc
+import multiprocessing
 import os
 import platform
 import re
@@ -49,6 +50,7 @@ DIRECTIVES = {
     "auto_pickle": False,
     "emit_code_comments": False,
 }
+UNUSED_UTILITIES = ["MemoryView"]  # typed memoryviews take longer to build than most modules
 C_FLAGS = [
     *("-O2", "-fwrapv", "-fno-strict-aliasing"),
     "-ffp-contract=off",  # fused multiply-add would round differently from the pure Python version
@@ -241,6 +243,8 @@ def fingerprint(extension: Extension) -> str:
     """A hash of all that affects the generated C."""
     from Cython import __version__
 
+    if extension.name == UTILITIES:
+        return digest(__version__, DIRECTIVES, UTILITIES, UNUSED_UTILITIES)
     texts = [path.read_bytes() for path in inputs_of(extension.name, extension.sources)]
     return digest(__version__, DIRECTIVES, UTILITIES, texts)
 
@@ -269,6 +273,7 @@ def translate(targets: dict[str, Path], processes: int) -> None:
         "include_path": [root],
         "compiler_directives": DIRECTIVES,
         "shared_utility_qualified_name": UTILITIES,
+        "shared_utility_features_disabled": UNUSED_UTILITIES,
         "force": True,
         "quiet": True,
     }
@@ -277,7 +282,9 @@ def translate(targets: dict[str, Path], processes: int) -> None:
     progress = Progress("step 1 of 2, generating C", len(targets))
     errors = []
     with TemporaryDirectory() as folder:
-        for job in run_in_workers(partial(cythonize, build_dir=folder, **options), modules, processes):
+        to_c = partial(cythonize, build_dir=folder, **options)
+        warm_up(to_c, folder)
+        for job in run_in_workers(to_c, modules, processes):
             if error := job.exception():
                 errors.append(str(error))
             else:
@@ -286,6 +293,14 @@ def translate(targets: dict[str, Path], processes: int) -> None:
             progress.advance()
     if errors:
         raise CompileError(f"Cython reported errors: {', '.join(errors)}")
+
+
+def warm_up(to_c: Callable, folder: str) -> None:
+    """Translate an empty module, so that forked workers inherit what Cython sets up on its first use."""
+    if multiprocessing.get_start_method() == "fork":
+        empty = Path(folder, "empty.pyx")
+        empty.touch()
+        to_c(str(empty))
 
 
 def run_in_workers(task: Callable, modules: list[Extension], processes: int) -> Iterator[Future]:

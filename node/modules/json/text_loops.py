@@ -7,6 +7,8 @@ Except for `survey`, the text is canonical: valid, and without spaces. See `text
 from array import array
 from typing import Any
 
+from shoal.node.modules import array_casts
+
 QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E = b'"\\,:-.09eE'
 LOWER_U = ord("u")
 OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = b"[]{}"
@@ -252,9 +254,9 @@ def add_children(nodes: list[Any], start: int, found: list[Any], limit: int) -> 
 
 
 def shift(numbers: "array[int]", start: int, amount: int) -> None:
-    """Add to the numbers from a position on."""
-    view = numbers
-    for at in range(start, len(numbers)):
+    """Add to the 64-bit numbers from a position on."""
+    view = array_casts.integers(numbers)
+    for at in range(max(start, 0), len(numbers)):
         view[at] += amount
 
 

@@ -1,14 +1,16 @@
 # The C types of `text_loops.py`.
 
 cimport cython
-from libc.stdint cimport uint8_t
+from libc.stdint cimport int64_t, uint8_t
+
+from shoal.node.modules.native cimport array_casts
 
 cdef uint8_t QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E, LOWER_U
 cdef uint8_t OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT
 cdef Py_ssize_t SAFE_DIGITS
 cdef dict COMMON
 
-ctypedef long long[::1] Numbers
+ctypedef int64_t* Numbers
 
 cdef Py_ssize_t closing_quote(const uint8_t* data, Py_ssize_t at, Py_ssize_t stop) noexcept
 
