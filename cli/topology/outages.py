@@ -21,6 +21,7 @@ from shoal.cli.topology.conditions import (
     reported_conditions,
 )
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.views import LiveNode, Topology
@@ -28,6 +29,7 @@ from shoal.cli.topology.views import LiveNode, Topology
 GRACE_SECONDS = 3.0
 """Outlasts the pause of a failover, and the two seconds for which a restarted primary refuses clients."""
 _POLL_SECONDS = 0.25
+_REPLICA_CRASH_LOOP = CRASH_LOOP._replace(message="its writes need a replica that keeps restarting")
 
 
 class Outage(NamedTuple):
@@ -63,9 +65,18 @@ def find_outages(view: Topology, states: InfoByNode) -> list[Outage]:
         stopping = [condition for condition in conditions if condition.is_outage]
         if node.id in restarting:
             stopping.insert(0, CRASH_LOOP)
+        elif _needs_restarting_replica(node, states, restarting):
+            stopping.append(_REPLICA_CRASH_LOOP)
         if node.entry.ranges and stopping:
             outages.append(Outage(node, stopping[0]))
     return outages
+
+
+def _needs_restarting_replica(primary: LiveNode, states: InfoByNode, restarting: set[str]) -> bool:
+    """Whether a durable primary has a write quorum only during the short runs of a crash loop."""
+    replicas = {entry.id for entry in primary.view if entry.primary_id == primary.id}
+    stable = (replicas - restarting) & states.keys()
+    return bool(replicas & restarting) and len(stable) < needed_replicas(states.get(primary.id, {}))
 
 
 async def wait_for_service(cluster: Cluster, seconds: float) -> InfoByNode:

@@ -8,7 +8,7 @@ from tests.sim.conditions.asking import explain, run_remedy, why
 from tests.sim.conditions.clusters import filled
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import start
-from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 
 FIRST_KEY = tag_of(0)
@@ -118,3 +118,15 @@ def test_only_a_lasting_pause_fails_the_check():
     for pause_ms, status in ((1000, 0), (60_000, 1)):
         cluster.ask(node, "CLIENT", "PAUSE", pause_ms, "WRITE")
         assert run_tool(cluster, "check")[0] == status
+
+
+@pytest.mark.parametrize(("replicas", "status"), [(1, 1), (2, 0)])
+def test_the_check_fails_between_the_crashes_of_a_replica_that_writes_need(replicas, status):
+    cluster = Cluster(0, (replicas, 1, 1), cluster_durable_replicas=1, cluster_node_timeout=6000)
+    replica = cluster.shards[0][1]
+    for _ in range(8):
+        replica.kill()
+        cluster.run(500)
+        replica.start()
+        cluster.run(700)
+    assert run_tool(cluster, "check")[0] == status
