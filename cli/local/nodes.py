@@ -194,7 +194,7 @@ async def stop_processes(
         process.terminate()
     await until_stopped(directory, lambda: not any(process.is_alive() for process in processes))
     hanging = [process for process in processes if process.is_alive()]
-    unsaved = find_unsaved(directory, hanging) if hanging and needs_data else {}
+    unsaved = await find_unsaved(directory, hanging) if hanging and needs_data else {}
     await kill_processes([process for process in hanging if process not in unsaved.values()])
     if unsaved:
         raise explain_unsaved(directory, unsaved)

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from shlex import quote
+
+import trio
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.log_files import log_path
@@ -21,6 +24,8 @@ from shoal.cli.local.state import (
 )
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CONNECT_TIMEOUT
+from shoal.cli.tasks import for_each
 from shoal.support.processes import ProcessIdentity
 
 _CANNOT_SAVE = "Errors trying to shut down the server"
@@ -64,23 +69,49 @@ def is_any_node_saving(directory: Path, within_seconds: float) -> bool:
     return False
 
 
-def find_unsaved(directory: Path, hanging: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
+async def find_unsaved(directory: Path, running: Sequence[ProcessIdentity]) -> dict[int, ProcessIdentity]:
     """Return, by port, the nodes that have outlived SIGTERM because they cannot save.
 
-    On a full disk or in a renamed folder, they may not even log that.
+    A node that still serves its port does not hang, so it has refused to exit. A silent one may be
+    blocked by its disk, so it counts too if its files show that it cannot save.
     """
     cluster = load_state(directory)
     if cluster is None:
         return {}
-    node_dirs = {port: node_directory(directory, port) for port in cluster.ports}
-    return {
-        port: cluster.process_of(port)
-        for port, node_dir in node_dirs.items()
-        if cluster.process_of(port) in hanging and node_dir.exists()
-        if has_refused_to_exit(node_dir, log_path(node_dir, cluster))
+    ports = [port for port in cluster.ports if cluster.process_of(port) in running]
+    responses = await for_each([Address(cluster.host, port) for port in ports], is_responsive)
+    unsaved = {}
+    for port, responds in zip(ports, responses, strict=True):
+        process = cluster.process_of(port)
+        if not (process.is_alive() and node_directory(directory, port).exists()):
+            continue
+        if responds or _has_signs_of_failed_save(directory, cluster, port):
+            unsaved[port] = process
+    return unsaved
+
+
+async def is_responsive(address: Address, timeout: float = CONNECT_TIMEOUT) -> bool:
+    """Whether a server reacts when a client hangs up. The kernel accepts connections even for a hung one.
+
+    Unlike PING, this needs no password or certificate, and works during CLIENT PAUSE.
+    """
+    with trio.move_on_after(timeout), suppress(OSError):
+        async with await trio.open_tcp_stream(address.host, address.port) as stream:
+            with suppress(trio.BrokenResourceError):  # a reset is a reaction too
+                await stream.send_eof()
+                await stream.receive_some()
+            return True
+    return False
+
+
+def _has_signs_of_failed_save(directory: Path, cluster: LocalCluster, port: int) -> bool:
+    """Whether a node has logged a refusal, or could not: on a full disk or in a renamed folder."""
+    node_dir = node_directory(directory, port)
+    return (
+        has_refused_to_exit(node_dir, log_path(node_dir, cluster))
         or shutil.disk_usage(node_dir).free < _FULL_BYTES
         or was_renamed(directory)
-    }
+    )
 
 
 def has_refused_to_exit(node_dir: Path, log: Path | str = LOG_FILE) -> bool:

@@ -161,7 +161,7 @@ def test_status_without_the_password_says_so(local):
     assert "wants a password" in said and "down" not in said
 
 
-@pytest.mark.parametrize("directives", [(), ("--", "--logfile", "other.log")])
+@pytest.mark.parametrize("directives", [("--", "--loglevel", "nothing"), ("--", "--logfile", "/dev/null")])
 def test_a_node_that_cannot_save_is_not_killed(local, monkeypatch, directives):
     monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 1.5)
     monkeypatch.setattr("shoal.cli.local.nodes.EXIT_SECONDS", 0.5)
