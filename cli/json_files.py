@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
+from shoal.cli.atomic_files import replace_file
 from shoal.support.text_files import read_text
 
 Result = TypeVar("Result")
@@ -27,12 +27,4 @@ def read_json(path: Path, interpret: Callable[[Any], Result]) -> Result:
 
 def write_json(path: Path, value: object, mode: int = 0o666) -> None:
     """Replace a file atomically, so that a crash or a full disk leaves the old one. Raises OSError."""
-    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
-    try:
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
-            file.write(json.dumps(value, indent=2) + "\n")
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
+    replace_file(path, f"{json.dumps(value, indent=2)}\n".encode(), mode)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
+from shoal.cli.atomic_files import replace_file
 from shoal.cli.local.state import writing_to
 from shoal.cli.network.tls import TlsOptions
 
@@ -27,12 +28,11 @@ def create_certificates(directory: Path, host: str) -> None:
     with writing_to(directory):
         directory.mkdir(parents=True, exist_ok=True)
         partial = Path(tempfile.mkdtemp(prefix=f"{FOLDER}-", dir=directory))
-        (partial / "ca.crt").write_bytes(authority.cert_pem.bytes())
+        replace_file(partial / "ca.crt", authority.cert_pem.bytes())
         for name, hosts in (("node", sorted({host, *LOCAL_NAMES})), ("client", ["client.invalid"])):
             issued = authority.issue_cert(*hosts, common_name=name, organization_name="Shoal")
-            (partial / f"{name}.crt").write_bytes(issued.cert_chain_pems[0].bytes())
-            (partial / f"{name}.key").touch(0o600)
-            (partial / f"{name}.key").write_bytes(issued.private_key_pem.bytes())
+            replace_file(partial / f"{name}.crt", issued.cert_chain_pems[0].bytes())
+            replace_file(partial / f"{name}.key", issued.private_key_pem.bytes(), 0o600)
         partial.rename(folder)
 
 

@@ -14,7 +14,12 @@ from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 
 _OWN_FILES = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
-_TEMPORARY = ("temp-[0-9]*.rdb", "temp-rewriteaof-*.aof", f"{SETTINGS_FILE}.[0-9]*.tmp")
+_TEMPORARY = (
+    "temp-[0-9]*.rdb",
+    "temp-rewriteaof-*.aof",
+    f"{SETTINGS_FILE}.[0-9]*.tmp",
+    f"{SETTINGS_FILE}.tmp-[0-9]*",
+)
 _AOF_ENDINGS = (".manifest", ".off", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
 
 

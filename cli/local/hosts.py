@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,6 +10,7 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
 
+from shoal.cli.atomic_files import replace_file
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values, given_values
@@ -128,19 +128,6 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
             replace_file(nodes_file, _SAVED_ADDRESS.sub(moved, nodes_file.read_bytes()))
             if effective_values(node_dir, ()).get(ANNOUNCE) == old.host:  # CONFIG REWRITE has saved it
                 change_settings(node_dir / SETTINGS_FILE, {ANNOUNCE: '""'})
-
-
-def replace_file(path: Path, data: bytes) -> None:
-    """Replace a file atomically.
-
-    A crash must leave the old or the new nodes.conf, because it holds the node's votes.
-    """
-    temporary = path.with_name(f"{path.name}.tmp-{os.getpid()}")
-    with temporary.open("wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.replace(path)
 
 
 def protected_mode_error(cluster: LocalCluster) -> CliError:

@@ -18,10 +18,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from shoal.cli.atomic_files import replace_file, sync_folder
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.folders import require_unused
-from shoal.cli.local.hosts import replace_file
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.settings import change_settings
 from shoal.cli.local.state import (
@@ -59,8 +59,8 @@ def change_ports(directory: Path, old: LocalCluster, new: LocalCluster) -> None:
         staging.mkdir()
         for position, port in enumerate(old.ports):
             _rename_if_present(node_directory(directory, port), staging / str(position))
-        _sync_folder(staging)
-        _sync_folder(directory)
+        sync_folder(staging)
+        sync_folder(directory)
     save_state(directory, new)
     finish_port_change(directory)
 
@@ -71,7 +71,7 @@ def finish_port_change(directory: Path) -> None:
     if not os.path.isdir(staging) or (cluster := load_state(directory)) is None:
         return
     with writing_to(directory):
-        _sync_folder(directory)  # no folder may get its new name on disk before cluster.json does
+        sync_folder(directory)  # no folder may get its new name on disk before cluster.json does
         for position, port in enumerate(cluster.ports):
             _rename_if_present(staging / str(position), node_directory(directory, port))
         ids = read_membership(directory, cluster).ids
@@ -84,7 +84,7 @@ def finish_port_change(directory: Path) -> None:
                 _write_ports(
                     Storage.of(node_dir, cluster.directives, cluster.include_folder).nodes_file, ports
                 )
-        _sync_folder(directory)
+        sync_folder(directory)
         staging.rmdir()
 
 
@@ -99,17 +99,8 @@ def _write_ports(nodes_file: Path, ports: Mapping[bytes, int]) -> None:
         return b"%b %b" % (node_id, address)
 
     replace_file(nodes_file, _NODE_ADDRESS.sub(with_new_port, nodes_file.read_bytes()))
-    _sync_folder(nodes_file.parent)
 
 
 def _rename_if_present(source: Path, target: Path) -> None:
     if os.path.lexists(source):
         source.rename(target)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -6,12 +6,12 @@ directives come from this file, so what a node saves with CONFIG REWRITE survive
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from shoal.cli.atomic_files import replace_file
 from shoal.cli.errors import CliError
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory
 from shoal.cli.network.client import Credentials
@@ -86,8 +86,7 @@ def advice_for_new(directory: Path) -> str:
 
 def write_settings(path: Path, settings: Mapping[str, str]) -> None:
     """Write a new node's configuration file. Only its owner can read it, since it may hold a password."""
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-        file.writelines(f"{name} {value}\n" for name, value in settings.items())
+    _write(path, "", settings)
 
 
 def change_settings(path: Path, settings: Mapping[str, str]) -> None:
@@ -97,11 +96,13 @@ def change_settings(path: Path, settings: Mapping[str, str]) -> None:
     A running node does not see the change.
     """
     kept = re.sub(rf"(?mi)^({'|'.join(settings)})\s.*\n?", "", read_text(path)).rstrip("\n")
-    added = "".join(f"{name} {value}\n" for name, value in settings.items())
-    temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    temporary.touch(0o600)
-    temporary.write_text(f"{kept}\n{added}", "utf-8", "surrogateescape")
-    temporary.replace(path)
+    _write(path, f"{kept}\n", settings)
+
+
+def _write(path: Path, kept: str, settings: Mapping[str, str]) -> None:
+    """Write the file durably. With an empty one, a node would start without its AOF and its password."""
+    text = kept + "".join(f"{name} {value}\n" for name, value in settings.items())
+    replace_file(path, text.encode("utf-8", "surrogateescape"), 0o600)
 
 
 def refuse_lone_password(directives: Sequence[str], credentials: Credentials) -> None:
