@@ -16,6 +16,7 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.single_shard import check_may_split
@@ -63,7 +64,7 @@ async def run_del_node(
         node = (await cluster.load()).find(node.id)
         if node.entry.ranges:
             raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
-        if node.entry.is_primary and await _has_keys(cluster, node):
+        if node.entry.is_primary and await total_keys(cluster.connection(node.id), node):
             # Its peers would drop their marks of open slots, and clients could not reach these keys.
             raise CliError(
                 f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
@@ -92,11 +93,6 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
     for line in moving_databases(view, moves):
         printer.line(line)
     return moves
-
-
-async def _has_keys(cluster: Cluster, node: LiveNode) -> bool:
-    """Whether the node has keys. Raises ReplyError if it refuses DBSIZE, which leaves `node.keys` at 0."""
-    return bool(node.keys or await cluster.connection(node.id).call("DBSIZE"))
 
 
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:

@@ -17,7 +17,7 @@ from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.progress import pause_between_polls
-from shoal.cli.topology.replicas import newest_first
+from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import describe_nodes
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -109,6 +109,8 @@ async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode:
             f"the replicas of {_name_of(named)} are configured not to take over; "
             f"to promote one anyway, name it, such as {replicas[0].address}"
         )
+    if mode is not Mode.NORMAL:
+        require_loaded(willing)
     info = {node.id: await read_info(cluster.connection(node.id), "replication") for node in willing}
     linked = [node for node in willing if not _is_link_down(info[node.id])]
     # A connected replica catches up in a normal failover. A forced one has only the data that is there.

@@ -23,7 +23,7 @@ from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.outages import read_states
-from shoal.cli.topology.replicas import newest_first
+from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.quorum import is_majority
@@ -116,6 +116,7 @@ def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
     for node in orphans:
         if node.id not in states:
             raise CliError(f"cannot read INFO from {node.address}, which may have the newest data")
+    require_loaded(orphans)
     successors = []
     for node in newest_first(orphans, states):
         if not _slots_of_primary(node) & taken:  # otherwise its view is old, and it would win others' slots
@@ -156,7 +157,7 @@ def _lost_shards(view: Topology) -> set[str]:
     primaries |= {
         node.id
         for node in view.primaries
-        if not node.keys and node.cluster_info.get("cluster_state") == "fail"
+        if not node.may_have_keys and node.cluster_info.get("cluster_state") == "fail"
     }
     return primaries | _replicas_in_any_view(view, primaries)
 

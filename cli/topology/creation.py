@@ -19,6 +19,7 @@ from shoal.cli.topology.agreement import (
 )
 from shoal.cli.topology.discovery import expect_ok, expect_text, read_node
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.peers import PeerAddress, read_peer_addresses
 from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard
@@ -35,18 +36,29 @@ _STANDALONE_ADVICE = (
 )
 
 
+async def _read_once_loaded(link: Client) -> LiveNode:
+    """Read a node when it has loaded its files, or a first key. One that has just started may be empty."""
+    deadline = trio.current_time() + JOIN_TIMEOUT
+    while (node := await read_node(link)).is_loading and not node.keys:
+        if trio.current_time() >= deadline:
+            raise CliError(f"Node {link.address} is still loading, so it may not be empty.")
+        await trio.sleep(POLL_SECONDS)
+    return node
+
+
 async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
     """Read the nodes. Raise unless each is in cluster mode, knows no other node and holds no key."""
 
     async def inspect(link: Client) -> LiveNode:
         try:
-            node = await read_node(link)
+            node = await _read_once_loaded(link)
         except NotInClusterModeError as problem:
             raise CliError(str(problem), _STANDALONE_ADVICE) from problem
-        if len(node.view) > 1 or node.keys or node.entry.ranges:
+        keys = await total_keys(link, node)
+        if len(node.view) > 1 or keys or node.entry.ranges:
             raise CliError(
                 f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
-                f"{count(node.slot_count, 'slot')} and holds {count(node.keys, 'key')}. Give an unused node, "
+                f"{count(node.slot_count, 'slot')} and holds {count(keys, 'key')}. Give an unused node, "
                 "such as one started in an empty folder. To add nodes to a cluster, use shoal add-node."
             )
         return node

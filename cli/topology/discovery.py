@@ -23,7 +23,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
 from shoal.cli.topology.info import parse_info_reply, read_info
-from shoal.cli.topology.info_fields import other_databases
+from shoal.cli.topology.info_fields import keys_by_database, other_databases
 from shoal.cli.topology.plain_ports import find_plain_port, refuse_plain_port
 from shoal.cli.topology.views import (
     LiveNode,
@@ -311,12 +311,34 @@ async def read_node(connection: Client) -> LiveNode:
     view = parse_cluster_nodes(expect_text(nodes))
     myself = own_entry(view)
     state = parse_info_reply(info)
-    node = LiveNode(myself, connection.address, keys if isinstance(keys, int) else 0, tuple(view), state)
+    node = LiveNode(myself, connection.address, 0, tuple(view), state)
+    if not isinstance(keys, int):
+        return await _count_without_dbsize(connection, node, keys)
+    node = replace(node, keys=keys)
     return await _count_other_databases(connection, node) if node.databases > 1 else node
+
+
+async def _count_without_dbsize(connection: Client, node: LiveNode, refusal: Reply) -> LiveNode:
+    """Take the key count from INFO.
+
+    DBSIZE fails for a user without the permission, during loading, and with `replica-serve-stale-data no`.
+    """
+    (reply,) = await connection.call_many([("INFO",)])
+    info = parse_info_reply(reply)
+    is_loading = info.get("loading") == "1" or (isinstance(refusal, ReplyError) and refusal.code == "LOADING")
+    return replace(
+        node,
+        keys=sum(keys_by_database(info).values()),
+        other_databases=other_databases(info),
+        has_key_count=bool(info) and not is_loading,
+        is_loading=is_loading,
+    )
 
 
 async def _count_other_databases(connection: Client, node: LiveNode) -> LiveNode:
     (reply,) = await connection.call_many([("INFO", "keyspace")])
+    if isinstance(reply, ReplyError):
+        return replace(node, has_key_count=False)
     counts = other_databases(parse_info_reply(reply))
     return replace(node, keys=node.keys + sum(counts.values()), other_databases=counts)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import keys_by_home_slot
@@ -30,6 +29,13 @@ async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
         replies = await node.call_many(commands)
         counts += [expect_integer(reply, f"counting the keys on {node.address}") for reply in replies]
     return counts
+
+
+async def total_keys(link: Client, node: LiveNode) -> int:
+    """Return a node's key count, slot by slot if it has given no total. Raises ReplyError if it refuses."""
+    if node.has_key_count or node.keys:
+        return node.keys
+    return sum(await count_keys(link, range(SLOT_COUNT)))
 
 
 async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
@@ -101,15 +107,11 @@ async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
     """Count the keys of these slots on all primaries that have loaded. Slots without keys are left out."""
     if not slots:
         return {}
-    primaries = cluster.view.primaries
+    primaries = [node for node in cluster.view.primaries if node.may_have_keys and not node.is_loading]
 
     async def count(node: LiveNode) -> Mapping[int, int]:
         link = cluster.connection(node.id)
-        (total,) = await link.call_many([("DBSIZE",)])  # `node.keys` is 0 after a refusal too
-        is_loading = isinstance(total, ReplyError) and total.code == "LOADING"
-        if total == 0 or is_loading:
-            return {}
-        if isinstance(total, int) and total < _COUNT_AT_ONCE and len(slots) == SLOT_COUNT:
+        if node.has_key_count and node.keys < _COUNT_AT_ONCE and len(slots) == SLOT_COUNT:
             (keys,) = await link.call_many([("KEYS", "*")])  # faster than asking for each slot
             if isinstance(keys, list):
                 return Counter(key_slot(key) for key in keys if isinstance(key, bytes))

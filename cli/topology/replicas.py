@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from shoal.cli.errors import CliError
 from shoal.cli.topology.conditions import InfoByNode, reported_conditions
 from shoal.cli.topology.views import LiveNode
 
@@ -24,6 +25,19 @@ def newest_first(replicas: Sequence[LiveNode], states: InfoByNode) -> list[LiveN
         return has_copy, node.keys > 0, stamp, _number(state.get("slave_repl_offset", "")), node.keys
 
     return sorted(replicas, key=rank, reverse=True)
+
+
+def require_loaded(replicas: Sequence[LiveNode]) -> None:
+    """Raise CliError if a replica is loading. It would rank last, and lose its data to the promoted one.
+
+    Some servers answer CLUSTER NODES while they load. Others refuse, and so count as unreachable.
+    """
+    for node in replicas:
+        if node.is_loading:
+            raise CliError(
+                f"{node.address} is loading, and may have the newest data; "
+                "wait for it, or name another replica to shoal failover"
+            )
 
 
 def _number(text: str) -> int:

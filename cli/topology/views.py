@@ -210,6 +210,7 @@ class LiveNode:
     """A reachable node: its own line, the address that the tool dials, its key count and its whole view.
 
     `other_databases` counts the keys of each database above 0 that has any.
+    Without `has_key_count`, the node is loading or has refused to count, and `keys` is only a lower bound.
     """
 
     entry: NodeEntry
@@ -218,6 +219,12 @@ class LiveNode:
     view: tuple[NodeEntry, ...]
     cluster_info: Mapping[str, str] = field(default_factory=dict, compare=False)
     other_databases: Mapping[int, int] = field(default_factory=dict, compare=False)
+    has_key_count: bool = True
+    is_loading: bool = False
+
+    @property
+    def may_have_keys(self) -> bool:
+        return self.keys > 0 or not self.has_key_count
 
     @property
     def id(self) -> str:

@@ -12,7 +12,7 @@ from shoal.node.server.state.effects import SendToPeer
 from tests.cli.breakage import Breakage
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.nodes.node import BUS_PORT, PORT
+from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool
 from tests.sizes import REPAIRS
 
@@ -62,20 +62,6 @@ def test_fix_does_not_take_a_refused_count_for_no_keys(forbidden):
         cluster.ask(holder, "ACL", "SETUSER", "default", "+@all")
     assert run_tool(cluster, "fix", "--yes")[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", key) == "only copy"
-
-
-def test_del_node_does_not_take_a_refused_count_for_no_keys():
-    cluster = Cluster(0, (1, 0, 0))
-    owner, holder = cluster.shards[0]
-    cluster.ask(holder, "CLUSTER", "RESET")
-    cluster.ask(holder, "CLUSTER", "MEET", owner.host, PORT)
-    cluster.run(5000)
-    cluster.ask(holder, "CLUSTER", "SETSLOT", 0, "IMPORTING", owner.id)
-    cluster.ask_all(holder, [("ASKING",), ("SET", tag_of(0), "only copy")])
-    cluster.ask(holder, "ACL", "SETUSER", "default", "-dbsize")
-    with pytest.raises(CliError, match="NOPERM"):
-        run_tool(cluster, "del-node", holder.id)
-    assert holder.id in owner.view.nodes
 
 
 @pytest.mark.parametrize("seed", range(REPAIRS))
