@@ -116,10 +116,11 @@ def collect_facts(
             for slot, peer in marks:
                 by_slot.setdefault(slot, {})[node.id] = successors.get(peer, peer)
     held = {node.id: keys_by_home_slot(node) for node in view.primaries}
-    holders = {
-        slot: tuple(node for node in held if held[node][slot])
-        for slot in databases_in_slots(view, counts).values()
-    }
+    uncounted = {node.id for node in view.primaries if not node.has_key_count}
+    holders = {}
+    for slot in databases_in_slots(view, counts).values():
+        may_hold = uncounted.intersection(owners.get(slot, ()))
+        holders[slot] = tuple(node for node in held if held[node][slot] or node in may_hold)
     return [
         SlotFacts(
             slot,

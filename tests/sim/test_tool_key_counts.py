@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from shoal.cli.errors import CliError
+from shoal.cluster.slots import home_slot
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.tool import run_tool
 
 with_few_permissions = pytest.mark.parametrize("rules", [("-dbsize",), ("-dbsize", "-info")], ids=" ".join)
@@ -90,3 +91,17 @@ def test_no_replica_is_chosen_while_one_is_loading(command):
     newest.server.begin_loading()
     with pytest.raises(CliError, match="is loading"):
         force_promotion(cluster, command)
+
+
+def test_fix_does_not_choose_between_owners_of_a_database_that_it_cannot_count():
+    cluster = Cluster(0, (0, 0), cluster_whole_databases=True, cluster_databases=2)
+    slot = home_slot(1)
+    owner = cluster.owner_of(slot)
+    (rival,) = set(cluster.nodes) - {owner}
+    cluster.network.cut([owner.host], [rival.host], BUS_PORT)
+    cluster.ask_all(rival, [("CLUSTER", "DELSLOTS", slot), ("CLUSTER", "ADDSLOTS", slot)])
+    for node in cluster.nodes:
+        cluster.ask(node, "ACL", "SETUSER", "default", "-info")
+    status, report = run_tool(cluster, "fix", "--yes")
+    assert status == 1
+    assert "keys of the database" in str(report["errors"])
