@@ -466,7 +466,7 @@ class PlainClient(ClientPipeline):
         """
         operation = self._first_operation
         self.fast_path_blocking_upstreams = None
-        self._eof.input_ended(self)
+        self._eof.input_ended(self, is_retrying=self._backoff.request is not None)
         is_uninterruptible = operation and operation.may_block and operation.timeout is None
         if is_uninterruptible or (self._eof.forbids_sending and self._can_withdraw()):
             self._abandon()

@@ -49,13 +49,16 @@ class ClientEof:
         self._first_request: Request | None = None
         self._stalls_ms = 0
 
-    def input_ended(self, client: ClientPipeline) -> None:
-        """Record the EOF, and whether the client seems to have given up on a primary or on this process."""
+    def input_ended(self, client: ClientPipeline, *, is_retrying: bool) -> None:
+        """Record the EOF, and whether the client seems to have given up on a primary or on this process.
+
+        A new upstream explains a missing reply only on the first attempt. A retry has waited elsewhere.
+        """
         session = self._session
         self.is_at_eof = True
         self._request_bytes_at_eof = client.request_bytes
         upstreams = [cast(Upstream, each.upstream) for each in client.requests if each.upstream is not None]
-        is_connecting = any(upstream.is_new for upstream in upstreams)
+        is_connecting = not is_retrying and any(upstream.is_new for upstream in upstreams)
         awaits_primary = bool(client.requests) and not is_connecting and not session.out_bytes
         idle_ms = session.steady_ms - max(session.last_seen_ms, self.progress_ms)
         self.is_late = awaits_primary and idle_ms >= PROMPT_MS

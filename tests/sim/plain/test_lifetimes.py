@@ -102,6 +102,29 @@ def test_a_new_route_is_no_progress_for_a_command_on_a_slow_link():
     assert cluster.plain(1)("INCR", "n") == 1
 
 
+def test_a_retry_on_a_new_upstream_does_not_excuse_a_late_eof():
+    cluster = PlainCluster()
+    successor = cluster.shards[1][1]
+    ahead = cluster.plain(1)
+    client = cluster.plain(1)
+    end = slow_link(cluster)
+    cluster.network.cut([cluster.entry.host], [successor.host], PORT)
+    ahead.send("INCR", "other")  # this gets the NACK, so the next request is only skipped
+    cluster.run(20)
+    client.send("INCR", "n")
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run(300)
+    end()
+    upstreams = cluster.entry.server.plain_port.forwarding.pool.upstreams
+    cluster.run_until(
+        lambda: any(each.node.id == successor.id for each in upstreams), "it is retried", every_ms=1
+    )
+    client.close()
+    cluster.run(20)
+    cluster.network.heal()
+    assert cluster.plain(1)("INCR", "n") == 1
+
+
 def test_a_paused_write_waits_without_limit_and_holds_up_no_read():
     cluster = PlainCluster(0)
     writer, reader, end = cluster.plain(1), cluster.plain(1), pause(cluster)
