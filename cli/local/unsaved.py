@@ -64,7 +64,12 @@ def is_any_node_saving(directory: Path, within_seconds: float) -> bool:
         return False
     for port in cluster.ports:
         storage = Storage.of(node_directory(directory, port), cluster.directives, cluster.include_folder)
-        if is_saving(storage.snapshot.parent, within_seconds):
+        folders = {storage.snapshot.parent}
+        process = cluster.process_of(port)
+        if process.is_alive():
+            with suppress(OSError):
+                folders.add(process.working_directory())  # CONFIG SET dir changes only this
+        if any(is_saving(folder, within_seconds) for folder in folders):
             return True
     return False
 

@@ -77,19 +77,29 @@ def test_a_detached_cluster_survives_a_closed_output_pipe(bench: Bench) -> None:
     assert bench.run("down").lines == ["[OK] Stopped 6 nodes."]
 
 
-@pytest.mark.parametrize("has_own_dir", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "own_dir", ["", *(pytest.param(how, marks=pytest.mark.slow) for how in ("directive", "CONFIG SET"))]
+)
 def test_a_node_that_takes_long_to_save_is_not_killed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_own_dir: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own_dir: str
 ) -> None:
     monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 0.3)
     bench = Bench(SHOAL_SERVER, tmp_path / "cluster")
-    options = (*ALONE, "--", "--dir", tmp_path) if has_own_dir else ALONE
-    assert bench.run("up", *options).status == 0
+    options = (*ALONE, "--", "--dir", tmp_path) if own_dir else ALONE
+    if own_dir == "CONFIG SET":
+        assert bench.run("up", *ALONE, "--", "--enable-protected-configs", "yes").status == 0
+        assert ask(bench.address(0), "CONFIG", "SET", "dir", str(tmp_path))
+    else:
+        assert bench.run("up", *options).status == 0
     for number in range(30):
         assert ask(bench.address(0), "SET", f"key:{number}", number)
-    ask(bench.address(0), "CONFIG", "SET", "rdb-key-save-delay", 130_000 if has_own_dir else 50_000)
+    ask(bench.address(0), "CONFIG", "SET", "rdb-key-save-delay", 130_000 if own_dir else 50_000)
     stopped = shoal(*bench.argv("down"))
     assert (stopped.out, stopped.err) == ("[OK] Stopped 1 node.\n", "")
+    if own_dir == "CONFIG SET":
+        (settings,) = tmp_path.glob("cluster/*/server.conf")
+        (tmp_path / "dump.rdb").rename(settings.with_name("dump.rdb"))
+        options = ALONE
     assert bench.run("up", *options).status == 0
     assert ask(bench.address(0), "DBSIZE") == 30
     assert bench.run("down").status == 0
