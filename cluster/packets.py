@@ -176,6 +176,7 @@ def _on_ping(
         pings.record_inbound(context, sender, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
+        links.connect_if_restarted(context, sender)
     # A slot owner that has restarted from an old nodes.conf reports a wrong role or wrong slots.
     if old_files.contradicts_ownership(context, sender, message, link):
         return

@@ -49,6 +49,15 @@ def _may_dial(context: Context, node: Node) -> bool:
     return context.now_ms >= node.dialed_ms + min(pause_ms, context.settings.node_timeout_ms // 4)
 
 
+def connect_if_restarted(context: Context, node: Node) -> None:
+    """Dial at once a node that has refused us and now pings us.
+
+    In a crash loop, it may be down again at each of our ticks. Without a PONG, we would count only one exit.
+    """
+    if node.refused_ms and node.link is None and node.bus_port and not node.noaddr:
+        connect(context, node)
+
+
 def connect(context: Context, node: Node) -> None:
     """Open a link. The node timeout runs from now, because the attempt may hang for minutes."""
     assert node.link is None, "there is one outbound link to each node"

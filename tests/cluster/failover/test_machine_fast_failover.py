@@ -70,6 +70,13 @@ def is_whole(hosts: list[Host]) -> bool:
 # Suspicion
 
 
+def test_a_restarted_node_is_dialed_before_it_can_exit_again() -> None:
+    stage = Stage(B)
+    fail_to_reconnect(stage, A)
+    stage.receive(A, stage.ping(A))
+    assert [dial.node for dial in stage.emitted(fx.Connect)] == [A]
+
+
 def test_a_voter_reports_a_refusal_to_the_shard_and_does_not_save_it() -> None:
     stage = Stage(B)
     fail_to_reconnect(stage, A)
