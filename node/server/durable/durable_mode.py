@@ -219,7 +219,8 @@ class DurableMode:
             problem = MAY_BE_OUTDATED
         elif confirmations.waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
-        gates.confirmations_stalled = self._is_stalled(confirmations) and has_replicas and not problem
+        may_be_stalled = has_replicas or gates.confirmations_stalled  # a stall outlasts the stalled link
+        gates.confirmations_stalled = self._is_stalled(confirmations) and may_be_stalled and not problem
         if problem:
             cannot_confirm = problem == UNCONFIRMED
         else:

@@ -187,6 +187,16 @@ def test_short_pauses_and_a_pause_of_the_whole_machine_replace_nobody():
     assert not fleet.steps()
 
 
+def test_a_stall_is_still_reported_when_the_stalled_link_closes():
+    fleet, primary, replica = start(spare_count=0)
+    gray_faults.break_link(primary, replica, PORT)
+    fleet.connect(primary).send(("SET", KEY, "value"))
+    fleet.run(2000)
+    assert fleet.ask(primary, "CLIENT", "KILL", "TYPE", "replica") == 1
+    fleet.run(200)
+    assert "durable_status:unconfirmed" in fleet.ask(primary, "INFO", "replication")
+
+
 def test_retries_do_not_run_while_confirmations_stall():
     fleet, primary, replica = start(spare_count=0)
     repair = gray_faults.break_link(primary, replica, PORT)
