@@ -66,7 +66,8 @@ def _own_report(context: Context) -> HealthReport:
 def announce(context: Context) -> None:
     """Send our report to the nodes that need it, if it is due. Runs in every tick.
 
-    In a cluster of several shards, only our own shard needs it.
+    In a cluster of several shards, only our own shard needs it. A node that has had one gets the later ones
+    too, or it would never learn that a fault has ended.
 
     With a layout, all nodes get it: the choice of voters and the planner of Shoal 0.4 depend on that.
     """
@@ -78,7 +79,9 @@ def announce(context: Context) -> None:
     report = _own_report(context)
     context.reports = {node: heard for node, heard in context.reports.items() if node in view.nodes}
     for node in view.others():
-        if view.size <= 1 or view.is_self_managing or node.is_in_shard_of(view.myself):
+        needs_report = view.size <= 1 or view.is_self_managing or node.is_in_shard_of(view.myself)
+        has_earlier_report = exchange.last_sent(node, MODULE_ID) is not None
+        if needs_report or has_earlier_report:
             change_key = report._replace(link_down_ms=0), node.inbound_link
             exchange.send_status(context, node, MODULE_ID, report, every_ms=REPEAT_MS, change_key=change_key)
 
