@@ -276,6 +276,7 @@ class Faults:
         lineages = self._world.lineages
         tenures = len(lineages.tenures)
         self._network.stop_proxy(node.host)
+        self._world.report_lost_proxy(node)
         self._repair_later(start_proxy)
 
     def slow_network(self, node: Node) -> None:

@@ -355,6 +355,10 @@ class World(Cluster):
 
     # --- informing the checkers --------------------------------------------------------------------
 
+    def report_lost_proxy(self, node: Node) -> None:
+        for checker in self._checkers:
+            checker.lost_proxy(node)
+
     def _observers(self) -> list[tuple[object, str, object]]:
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
 

@@ -90,9 +90,9 @@ class Copies(Checker):
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
-        # After a full sync, only the next tick notes that the new AOF is whole.
-        had_tick = self.world.scheduler.now > self._copied_ms.get(node, 0) + self.world.options.tick_ms
-        if self.is_complete(node) and has_files and could_save and had_tick:
+        # After a full sync, the first tick may only start the new AOF. The second notes that it is whole.
+        had_ticks = self.world.scheduler.now > self._copied_ms.get(node, 0) + 2 * self.world.options.tick_ms
+        if self.is_complete(node) and has_files and could_save and had_ticks:
             self._complete[node] = node.view.myself.shard_id
         else:
             self._complete.pop(node, None)

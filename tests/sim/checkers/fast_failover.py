@@ -29,6 +29,12 @@ class PrimariesWithAnAofAreAwaited(Checker):
         self._started_ms[node] = self.world.scheduler.now
 
     def ended(self, node: Node, ending: Ending) -> None:
+        self._count_exit(node)
+
+    def lost_proxy(self, node: Node) -> None:
+        self._count_exit(node)
+
+    def _count_exit(self, node: Node) -> None:
         now_ms = self.world.scheduler.now
         if now_ms - self._started_ms[node] > STABLE_UPTIME_MS + self.world.options.node_timeout_ms:
             self._exits_ms[node].clear()
