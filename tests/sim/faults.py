@@ -263,6 +263,8 @@ class Faults:
 
         def start_proxy() -> None:
             self._network.start_proxy(host)
+            if node in self._world.alive and node.host == host:
+                self._world.report_regained_proxy(node)
             is_replaced = any(
                 each.node is not node and each.lineage == lineages.of(node)
                 for each in lineages.tenures[tenures:]

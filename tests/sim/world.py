@@ -359,6 +359,10 @@ class World(Cluster):
         for checker in self._checkers:
             checker.lost_proxy(node)
 
+    def report_regained_proxy(self, node: Node) -> None:
+        for checker in self._checkers:
+            checker.regained_proxy(node)
+
     def _observers(self) -> list[tuple[object, str, object]]:
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
 

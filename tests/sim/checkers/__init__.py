@@ -46,6 +46,9 @@ class Checker:
     def lost_proxy(self, node: Node) -> None:
         """Called when the proxy of a running node has stopped. Its peers cannot tell that from an exit."""
 
+    def regained_proxy(self, node: Node) -> None:
+        """Called when the proxy of a running node is back. To its peers, the node has restarted."""
+
     def stepped(self, step: Step) -> None:
         """Called after each step that changes the contents of nodes.conf."""
 

@@ -22,10 +22,15 @@ class PrimariesWithAnAofAreAwaited(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._started_ms: dict[Node, int] = {}
+        """When each node began to accept connections. One that is down or has no proxy is absent."""
         self._exits_ms: defaultdict[Node, list[int]] = defaultdict(list)
         """The times of each node's exits since its last long run."""
 
     def started(self, node: Node) -> None:
+        if self.world.network.has_proxy(node.host):
+            self._started_ms[node] = self.world.scheduler.now
+
+    def regained_proxy(self, node: Node) -> None:
         self._started_ms[node] = self.world.scheduler.now
 
     def ended(self, node: Node, ending: Ending) -> None:
@@ -35,8 +40,11 @@ class PrimariesWithAnAofAreAwaited(Checker):
         self._count_exit(node)
 
     def _count_exit(self, node: Node) -> None:
+        started_ms = self._started_ms.pop(node, None)
+        if started_ms is None:
+            return  # to its peers, it was down already
         now_ms = self.world.scheduler.now
-        if now_ms - self._started_ms[node] > STABLE_UPTIME_MS + self.world.options.node_timeout_ms:
+        if now_ms - started_ms > STABLE_UPTIME_MS + self.world.options.node_timeout_ms:
             self._exits_ms[node].clear()
         self._exits_ms[node].append(now_ms)
 
