@@ -135,8 +135,15 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     # Offsets start again if the primary has restarted. So a greater one of ours counts only after more input.
     if context.catch_up_offset is None or offset < context.catch_up_offset:
         context.catch_up_offset = offset
-    if context.is_in_sync and context.offset == offset:
+    if context.is_in_sync and context.offset == offset and not _may_have_restarted(context, sender):
         check_caught_up(context)
+
+
+def _may_have_restarted(context: Context, primary: Node) -> bool:
+    """Whether a bus link with our primary is newer than the last input from its replication stream."""
+    seen_ms = context.primary_last_seen_ms or 0
+    links = primary.link, context.view.links.get(primary.inbound_link)
+    return any(link is not None and link.created_ms > seen_ms for link in links)
 
 
 def check_caught_up(context: Context) -> None:

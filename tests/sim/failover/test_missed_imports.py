@@ -17,7 +17,7 @@ SLOT = SLOT_COUNT - 1
 class Shard:
     """A shard that imports a slot with an old key, while its replica is far behind."""
 
-    def __init__(self, *, has_layout=True, appendonly=True, **directives):
+    def __init__(self, *, has_layout=True, has_keys=True, appendonly=True, **directives):
         directives |= {"appendonly": appendonly, "cluster_node_timeout": TIMEOUT_MS}
         if has_layout:
             self.cluster = Fleet(0, 7, Layout(3, 1), **directives).settle()
@@ -27,7 +27,8 @@ class Shard:
         self.replica = replica_of(self.cluster, self.primary)
         self.others = [self.primary, *spares(self.cluster)]
         self.cluster.ask(self.cluster.owner_of(SLOT), "SET", tag_of(SLOT), "old")
-        self.cluster.ask(self.primary, "SET", KEY, "first")
+        if has_keys:
+            self.cluster.ask(self.primary, "SET", KEY, "first")
         self.cluster.run(100)
         self.cluster.network.send_buffer_bytes = 20_000  # catching up takes many round trips
 
@@ -178,4 +179,16 @@ def test_a_stalled_replica_that_first_hears_of_the_slot_from_its_restarted_prima
     shard.primary.start()
     shard.others = [shard.primary]
     shard.wait_until_replica_hears()
+    assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_a_stalled_replica_is_not_elected_if_its_restarted_primary_reaches_the_same_offset():
+    shard = Shard(has_keys=False, repl_ping_replica_period=30)
+    shard.break_link()
+    shard.import_slot()
+    shard.primary.kill(loses_power=True)
+    shard.primary.start()
+    shard.cluster.run(TIMEOUT_MS)
+    offsets = {node.server.replication.progress().offset for node in (shard.primary, shard.replica)}
+    assert len(offsets) == 1
     assert shard.value_after_outage_of_the_others() == "old"
