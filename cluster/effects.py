@@ -115,6 +115,11 @@ class PauseWrites:
 
 
 @dataclass(frozen=True, slots=True)
+class ReconnectToPrimary:
+    """Close the replication link and open another, because it may lead to a process that has exited."""
+
+
+@dataclass(frozen=True, slots=True)
 class ResumeWrites:
     """Unblock writes."""
 
@@ -185,6 +190,7 @@ Effect = (
     | LeaveCluster
     | ReplicateOpenSlots
     | PauseWrites
+    | ReconnectToPrimary
     | ResumeWrites
     | ClusterStateChanged
     | TopologyChanged

@@ -24,7 +24,7 @@ Durable mode knows exactly who has which write, and needs none of this.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, MessageFlag
-from shoal.cluster.effects import Level
+from shoal.cluster.effects import Level, ReconnectToPrimary
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import OUTDATED
@@ -132,18 +132,22 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     if header.replica_of is not None or omitted:
         return  # the packet may be older than the import
     offset = header.replication_offset
-    # Offsets start again if the primary has restarted. So a greater one of ours counts only after more input.
+    # Offsets start again if the primary has restarted, so those of its former process must not count.
+    may_have_restarted = _may_have_restarted(context, sender)
     if context.catch_up_offset is None or offset < context.catch_up_offset:
         context.catch_up_offset = offset
-    if context.is_in_sync and context.offset == offset and not _may_have_restarted(context, sender):
+        if may_have_restarted and not context.is_durable:
+            context.emit(ReconnectToPrimary())
+    if context.is_in_sync and context.offset >= offset and not may_have_restarted:
         check_caught_up(context)
 
 
 def _may_have_restarted(context: Context, primary: Node) -> bool:
-    """Whether a bus link with our primary is newer than the last input from its replication stream."""
-    seen_ms = context.primary_last_seen_ms or 0
+    """Whether a bus link with our primary is newer than our open replication link to it."""
+    if not context.primary_link_up:
+        return False
     links = primary.link, context.view.links.get(primary.inbound_link)
-    return any(link is not None and link.created_ms > seen_ms for link in links)
+    return any(link is not None and link.created_ms > context.primary_link_up_ms for link in links)
 
 
 def check_caught_up(context: Context) -> None:

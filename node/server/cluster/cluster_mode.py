@@ -21,6 +21,7 @@ from shoal.cluster.effects import (
     FollowPrimary,
     LeaveCluster,
     PauseWrites,
+    ReconnectToPrimary,
     ReplicateOpenSlots,
     ResetDataset,
     ResumeWrites,
@@ -381,6 +382,9 @@ class ClusterMode:
                 self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
+            case ReconnectToPrimary():
+                if (link := self._replication.primary_link) is not None and link.is_connected:
+                    link.drop("the primary may have restarted")
             case TryLogin() if self.trial_login is not None:
                 self.trial_login.begin(effect)
             case ExportSlots() | LeaveCluster():

@@ -59,10 +59,10 @@ class Shard:
         self.break_link()
         assert len(self.replica.server.keyspace) < len(self.primary.server.keyspace)
 
-    def value_after_outage_of_the_others(self):
+    def value_after_outage_of_the_others(self, *, loses_power=True):
         cluster = self.cluster
         for node in self.others:
-            node.kill(loses_power=True)
+            node.kill(loses_power=loses_power)
         cluster.run(4 * TIMEOUT_MS)
         cluster.network.heal()
         for node in self.others:
@@ -192,3 +192,19 @@ def test_a_stalled_replica_is_not_elected_if_its_restarted_primary_reaches_the_s
     offsets = {node.server.replication.progress().offset for node in (shard.primary, shard.replica)}
     assert len(offsets) == 1
     assert shard.value_after_outage_of_the_others() == "old"
+
+
+def test_late_input_from_a_crashed_primary_does_not_count_against_its_offset_after_the_restart():
+    shard = Shard(repl_ping_replica_period=30)
+    cluster = shard.cluster
+    repair = shard.break_link()
+    shard.import_slot()
+    for node in shard.others:
+        node.kill()
+    shard.primary.start()
+    shard.others = [shard.primary]
+    cluster.run(TIMEOUT_MS // 2)
+    shard.primary.pause()  # its machine still delivers what the former process has sent
+    repair()
+    cluster.run(200)
+    assert shard.value_after_outage_of_the_others(loses_power=False) == "old"
