@@ -39,7 +39,20 @@ def is_reached(context: Context, state: TermState, others: AbstractSet[str]) -> 
     if is_enough and not is_doubtful:
         return True
     required = possible_holders(context, state).union(*(state.statuses[node].nodes for node in behind))
-    return required <= {me, *behind}
+    return required <= {me, *behind} and not _may_have_unknown_replica(context, state)
+
+
+def _may_have_unknown_replica(context: Context, state: TermState) -> bool:
+    """Whether this primary has just restarted without all its writes, and a peer has yet to tell its role.
+
+    A replica that joined while our disk was full is missing from nodes.conf, and may have the only copy.
+    """
+    me = context.myself
+    has_just_started = context.now_ms < me.created_ms + context.settings.node_timeout_ms
+    if not (has_just_started and state.is_recovering and me.owns_slots):
+        return False
+    peers = (node for node in context.view.others() if not node.is_failing)
+    return any(not node.dialed_ms or (node.link is not None and not node.link.pongs) for node in peers)
 
 
 def _is_fenced(context: Context, state: TermState) -> bool:

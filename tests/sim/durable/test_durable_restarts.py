@@ -226,6 +226,23 @@ def test_a_shard_that_starts_before_the_voters_serves_soon_after_them():
     assert serving(cluster) == ["confirmed"]
 
 
+def test_a_restarted_primary_asks_a_replica_that_joined_while_its_disk_was_full():
+    cluster, primary, member = durable_cluster(replicas=1, others=(2, 0))
+    new = cluster.shards[1][1]
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    primary.storage.free_bytes = 0
+    cluster.ask(member, "CLUSTER", "REPLICATE", cluster.shards[2][0].id)
+    cluster.ask(new, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(lambda: len(new.server.keyspace) > len(member.server.keyspace), "the copy has moved")
+    primary.kill(loses_power=True)
+    primary.storage.free_bytes = None
+    cluster.network.cut([primary.host], [new.host])
+    primary.start()
+    cluster.run(300)
+    cluster.network.heal()
+    assert first_read(cluster) == "confirmed"
+
+
 def test_a_full_sync_that_writes_wait_for_is_not_delayed():
     cluster, primary, ahead, behind = durable_cluster(repl_backlog_size=16384)
     cluster.ask(ahead, "CONFIG", "SET", "repl-diskless-sync-delay", 30)
