@@ -29,10 +29,11 @@ from shoal.cli.repair.successors import find_successors, missing_targets, parse_
 from shoal.cli.topology.advice import advise_on_migration
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import wait_for_migrations
-from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
+from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, read_states, wait_for_service
 from shoal.cli.topology.reports import (
     describe_health,
     describe_nodes,
@@ -41,6 +42,7 @@ from shoal.cli.topology.reports import (
     print_summary,
 )
 from shoal.cli.topology.views import Topology
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _AGREEMENT_TIMEOUTS = (2.0, 4.0, 8.0)
@@ -233,7 +235,10 @@ async def _diagnose(
     if missing_targets(view):
         (shards,) = await cluster.connection(view.nodes[0].id).call_many([("CLUSTER", "SHARDS")])
         successors = find_successors(view, counts, parse_shards(shards))
-    return plan_repairs(view, collect_facts(view, counts, successors), discard_strays=discard_strays)
+    facts = collect_facts(view, counts, successors)
+    states = await read_states(cluster) if view.claimed_bits != ALL_SLOTS else {}
+    durable_replicas = max(map(needed_replicas, states.values()), default=0)
+    return plan_repairs(view, facts, discard_strays=discard_strays, durable_replicas=durable_replicas)
 
 
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:

@@ -141,12 +141,15 @@ def suspect_slots(view: Topology) -> list[int]:
     return list(slots_of(bits_of(marked) | view.contested_bits | (ALL_SLOTS & ~view.claimed_bits)))
 
 
-def plan_repairs(view: Topology, facts: Iterable[SlotFacts], *, discard_strays: bool = False) -> list[Repair]:
+def plan_repairs(
+    view: Topology, facts: Iterable[SlotFacts], *, discard_strays: bool = False, durable_replicas: int = 0
+) -> list[Repair]:
     """Plan a repair for each broken slot, in the order of `facts`."""
     broken = [each for each in facts if not each.is_healthy]
     epochs = {node.id: node.entry.config_epoch for node in view.primaries}
     ownerless = [each.slot for each in broken if not (each.claimants or each.keys or each.database_holders)]
-    spread = spread_slots(ownerless, {node.id: node.slot_count for node in _receivers(view)})
+    receivers = _receivers(view, durable_replicas)
+    spread = spread_slots(ownerless, {node.id: node.slot_count for node in receivers})
     repairs = []
     for each in broken:
         if discard_strays and each.stray_holders:
@@ -171,14 +174,16 @@ def _plan_discard(facts: SlotFacts) -> Repair:
     )
 
 
-def _receivers(view: Topology) -> list[LiveNode]:
+def _receivers(view: Topology, durable_replicas: int) -> list[LiveNode]:
     """Return the primaries that may get unowned, empty slots.
 
     With a layout, that includes only one spare for each missing shard. The others become replicas.
+    Without one, a primary that lacks its `durable_replicas` could not serve them, so it is the last resort.
     """
     shards = view.nodes[0].cluster_info.get("cluster_layout", "").partition(" ")[0][:5]
     if not shards.isdecimal():
-        return view.primaries
+        able = [node for node in view.primaries if len(view.replicas_of(node.id)) >= durable_replicas]
+        return able or view.primaries
     owners = [node for node in view.primaries if node.slot_count]
     spares = sorted((node for node in view.primaries if not node.slot_count), key=lambda node: -node.keys)
     return owners + spares[: max(int(shards) - len(owners), 0)]

@@ -130,3 +130,16 @@ def test_the_check_fails_between_the_crashes_of_a_replica_that_writes_need(repli
         replica.start()
         cluster.run(700)
     assert run_tool(cluster, "check")[0] == status
+
+
+def test_a_forced_fix_gives_no_slots_to_a_durable_primary_without_a_replica():
+    cluster = Cluster(0, (1, 1, 1), cluster_durable_replicas=1)
+    spare = cluster.add_node("10.0.9.9")
+    cluster.ask(spare, "CLUSTER", "MEET", *cluster.nodes[0].address)
+    cluster.run(3000)
+    for node in cluster.shards[0]:
+        node.kill()
+    cluster.run(5000)
+    assert run_tool(cluster, "fix", *FORCE)[0] == 0
+    assert not spare.view.myself.slot_count
+    assert cluster.ask(cluster.owner_of(0), "SET", FIRST_KEY, "new") == "OK"
