@@ -265,6 +265,7 @@ class Confirmations(Tally):
             has_all_replicas = desired is not None and len(in_sync) >= desired.layout.replicas
             if has_all_replicas and fencing.is_in_force(self._view):
                 ids -= self._stalled  # a takeover quorum would otherwise need one of them
+                ids &= nodes.keys()  # we cannot detach a member that was lost before we could meet it
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
         surplus = max(len(ids) - (2 * self._quorum_size - 1), 0)
         return Members(frozenset(ids.difference(failed[:surplus])), self._quorum_size)

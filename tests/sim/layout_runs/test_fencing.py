@@ -10,6 +10,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.voters import fencing
+from shoal.node.server.durable.confirmations import Confirmations
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import (
     DURABLE,
@@ -390,3 +391,25 @@ def test_a_lost_replica_is_not_forgotten_while_another_shard_is_down():
     for node in other_shard:
         fleet.restart(node)
     fleet.run_until(lambda: lost_id not in primary.view.nodes, "it is forgotten")
+
+
+def test_a_primary_drops_a_lost_member_that_it_has_never_met():
+    fleet = three_shards(**DURABLE)
+    lost = fleet.owner_of(0)
+    lost_id = lost.id
+    successor = replica_of(fleet, lost)
+    fleet.ask(successor, "CONFIG", "SET", "cluster-layout-paused", "yes")
+    lost.kill()
+    fleet.run(LONG_MS)
+    fleet.wipe(lost)
+    new = lost
+    fleet.run(LONG_MS)
+    assert lost_id not in new.view.nodes
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Confirmations, "_stalled", frozenset())  # as in the node timeout after a failover
+        fleet.ask(new, "CLUSTER", "REPLICATE", successor.id)
+        fleet.run(2000)
+        fleet.ask(new, "CLUSTER", "FAILOVER")
+        fleet.run_until(lambda: new.server.is_primary, "the new node leads")
+    fleet.ask(successor, "CONFIG", "SET", "cluster-layout-paused", "no")
+    fleet.run_until(lambda: lost_id not in successor.view.nodes, "the lost node is forgotten")
