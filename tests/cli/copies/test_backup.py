@@ -86,7 +86,8 @@ def test_a_key_that_moves_within_an_open_slot_is_saved(pair, tmp_path):
 
 
 def test_the_successor_of_a_primary_that_dies_is_saved(tmp_path):
-    with Cluster(primaries=2, replicas=1, config=CONFIG) as cluster:
+    config = CONFIG | {"cluster-fast-failover": "no"}  # an election would race with the takeover
+    with Cluster(primaries=2, replicas=1, config=config) as cluster:
         seed, other = cluster.nodes[:2]
         (replica,) = cluster.replicas_of(seed)
 

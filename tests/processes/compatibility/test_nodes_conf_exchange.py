@@ -108,7 +108,8 @@ def test_a_state_in_transition_loads_there_in_either_order(there: Path, change: 
 
 def test_the_cluster_record_and_the_client_addresses_are_skipped_there(there: Path, tmp_path: Path) -> None:
     shards = {f"{number:040}": entry for number in range(100) for entry in RECORD.shards.values()}
-    file, saved = tmp_path / "nodes.conf", replace(state(A), record=RECORD._replace(shards=shards))
+    file = tmp_path / "nodes.conf"
+    saved = replace(state(A), fencing_table=RECORD._replace(shards=shards))
     saved.client_addresses = ((B, ClientAddress("192.0.2.7", "2001:db8::7", 7000, 7443)),)
     file.write_bytes(format_config(saved))
     assert b" clusterRecord " in file.read_bytes()
