@@ -12,7 +12,7 @@ from shoal.cluster.durable import missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import data_age
+from shoal.cluster.health import data_age, replica_progress
 from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
 from shoal.cluster.slot_owners.context import Promotion
@@ -391,6 +391,7 @@ def replace_primary(context: FailoverContext, primary: Node) -> None:
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
+    replica_progress.note_predecessor(context, primary)
     own_role.become_primary(context)
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)

@@ -20,8 +20,9 @@ from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicasObserved
 from shoal.cluster.health import reports
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.health import Progress, ReplicaLink
+from shoal.cluster.state.health import Health, Progress, ReplicaLink
 from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import own_shard
 
 MIN_TIMEOUT_MS = 2500
@@ -57,6 +58,15 @@ def observe(context: Context, event: ReplicasObserved) -> None:
             stalled.add(node.id)
     _report_changes(context, stalled)
     tracker.stalled = frozenset(stalled)
+
+
+def note_predecessor(context: Context, primary: Node) -> None:
+    """At our promotion: treat a primary that was cut off as a stalled replica, until it makes progress.
+
+    Its own report of the fault ends with its role. Durable writes would then wait another node timeout.
+    """
+    if context.is_durable and reports.health_of(context, primary) is Health.CUT_OFF:
+        context.progress.replicas[primary.id] = Progress(has_timed_out=True)
 
 
 def can_serve_replicas(context: Context) -> bool:
