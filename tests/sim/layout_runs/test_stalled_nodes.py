@@ -233,3 +233,16 @@ def test_a_new_shard_forms_again_if_the_disk_of_its_primary_fills(durable, is_im
     repair()
     fleet.settle()
     writers.check(is_durable=bool(durable))
+
+
+def test_the_layout_leaves_a_slot_to_an_operators_stalled_migration():
+    fleet, source, _ = start("2 1", spare_count=2, durable=0)
+    target = fleet.owner_of(SLOT_COUNT - 1)
+    repair = gray_faults.break_link(source, target, PORT)
+    fleet.set_layout(Layout(3, 1))
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, SLOT_COUNT // 2 - 2, "NODE", target.id)
+    fleet.run_until(
+        lambda: "migrating already" in fleet.info(source)["cluster_layout_obstacle"], "the layout yields"
+    )
+    repair()
+    fleet.settle()
