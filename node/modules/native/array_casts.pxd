@@ -4,7 +4,7 @@ from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from libc.stdint cimport int64_t, uint8_t
 
 
-cdef inline void* _contents(numbers) except NULL:
+cdef inline void* contents(numbers) except NULL:
     cdef Py_buffer view
     PyObject_GetBuffer(numbers, &view, PyBUF_SIMPLE)
     cdef void* start = view.buf
@@ -13,19 +13,19 @@ cdef inline void* _contents(numbers) except NULL:
 
 
 cdef inline int64_t* integers(numbers) except NULL:
-    return <int64_t*>_contents(numbers)
+    return <int64_t*>contents(numbers)
 
 
 cdef inline double* doubles(numbers) except NULL:
-    return <double*>_contents(numbers)
+    return <double*>contents(numbers)
 
 
 cdef inline float* singles(numbers) except NULL:
-    return <float*>_contents(numbers)
+    return <float*>contents(numbers)
 
 
 cdef inline uint8_t* flags(mask) except NULL:
-    return <uint8_t*>_contents(mask)
+    return <uint8_t*>contents(mask)
 
 
 cdef inline double single(double number) noexcept:

@@ -1,9 +1,10 @@
 # The C version of `sample_casts.py`.
 
-from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytearray cimport PyByteArray_FromStringAndSize
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy
+
+from shoal.node.modules.native.array_casts cimport contents
 
 
 cdef extern from *:
@@ -23,20 +24,12 @@ cdef inline double double_of(uint64_t bits) noexcept:
     return value
 
 
-cdef inline void* _contents(numbers) except NULL:
-    cdef Py_buffer view
-    PyObject_GetBuffer(numbers, &view, PyBUF_SIMPLE)
-    cdef void* start = view.buf
-    PyBuffer_Release(&view)
-    return start
-
-
 cdef inline uint64_t* words(numbers) except NULL:
-    return <uint64_t*>_contents(numbers)
+    return <uint64_t*>contents(numbers)
 
 
 cdef inline double* doubles(numbers) except NULL:
-    return <double*>_contents(numbers)
+    return <double*>contents(numbers)
 
 
 cdef inline uint64_t bits_at(const uint64_t* data, uint64_t length, uint64_t rest, uint64_t at) noexcept:
