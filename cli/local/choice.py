@@ -145,21 +145,21 @@ def _require_match(request: UpRequest, wanted: LocalCluster, saved: LocalCluster
     """Raise CliError if the request contradicts the server that the folder already holds."""
     holds = f"{saved.directory} holds"
     address = saved.addresses[0]
-    anew = advice_for_new(Path(saved.directory))
+    advice = advice_for_new(Path(saved.directory))
     needs_cluster = (
         request.single_shard or request.durable or request.plain or request.node_timeout is not None
     )
     if saved.standalone and (needs_cluster or not saved.same_shape(wanted)):
-        raise CliError(f"{holds} a standalone server at {address}; {anew}")
+        raise CliError(f"{holds} a standalone server at {address}; {advice}")
     if request.standalone and not saved.standalone:
-        raise CliError(f"{holds} a cluster, not a standalone server; {anew}")
+        raise CliError(f"{holds} a cluster, not a standalone server; {advice}")
     if not saved.same_shape(wanted):
         shape = f"{count(saved.primaries, 'primary')} with {count(saved.replicas, 'replica')} each"
-        raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {anew}")
+        raise CliError(f"{holds} {shape} at {address}, which shoal scale can change; {advice}")
     if wanted.ports[0] != saved.ports[0]:
         _require_movable(saved)
     if request.tls and not saved.tls:
-        raise CliError(f"{holds} a {saved.kind} without TLS; {anew}")
+        raise CliError(f"{holds} a {saved.kind} without TLS; {advice}")
     if request.plain and saved.formed and not saved.plain_port:
         _require_convertible(request, saved)
 

@@ -55,7 +55,7 @@ class Handoff:
     peer: str
     """The ID of the node at the other end."""
     peer_shard: str
-    """Its shard ID, which finds its successor after a failover."""
+    """The peer's shard ID, which finds its successor after a failover."""
     epoch: int = 0
     """The epoch in which the source let the target claim the slots. The claim has a greater one."""
 

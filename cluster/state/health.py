@@ -58,7 +58,7 @@ class HealthReport(NamedTuple):
     priority: int
     """In a single shard: its `replica-priority`."""
     is_announced: bool
-    """Its `replica-announced`, for the replies of SENTINEL."""
+    """The sender's `replica-announced`, for the replies of SENTINEL."""
     has_link: bool
     """Whether it is a replica that has synced with its primary and still gets its stream."""
     may_lead: bool

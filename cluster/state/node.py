@@ -67,15 +67,15 @@ class Node:
     tls_port: int = 0
     bus_port: int = 0
     hostname: str = ""
-    """Its `cluster-announce-hostname`."""
+    """The node's `cluster-announce-hostname`."""
     human_name: str = ""
-    """Its `cluster-announce-human-nodename`."""
+    """The node's `cluster-announce-human-nodename`."""
     shard_id: str = ""
     """Empty until its first ping."""
     has_made_up_shard: bool = False
     """Whether we have picked `shard_id` ourselves, because its pings have none."""
     zone: str = ""
-    """Its `availability-zone`. It is not saved, because Redis refuses a nodes.conf with that field."""
+    """The node's `availability-zone`. It is not saved, because Redis refuses that in nodes.conf."""
     client_address: ClientAddress = NO_CLIENT_ADDRESS
     """What clients may get instead of `ip` and the ports (see addressing.py)."""
     resolved_ip: str = ""
@@ -146,7 +146,7 @@ class Node:
     config_epoch: int = 0
     """The version of its claim. Of two claims to a slot, the one with the greater epoch wins."""
     slot_bits: int = 0
-    """Its slots, as a bit set. `ClusterView` changes them, and derives the next three fields."""
+    """The node's slots, as a bit set. `ClusterView` changes them, and derives the next three fields."""
     slot_count: int = 0
     bitmap: bytes = NO_SLOTS
     cached_ranges: tuple[tuple[int, int], ...] | None = None
@@ -157,7 +157,7 @@ class Node:
     dropped_claim_ms: int = 0
     """When it last stopped claiming a slot that we have assigned to it."""
     doubted_epoch: int = 0
-    """Its config epoch, while it seems to have restarted from an older nodes.conf (see old_files.py)."""
+    """The node's config epoch, while it seems to run on an older nodes.conf (see old_files.py)."""
     has_old_files: bool = False
     """Whether that is certain, and not just a late packet."""
 
@@ -178,9 +178,9 @@ class Node:
     ping_sent_ms: int = 0
     """Since when we have been waiting for a PONG, or for a link to ping it on. 0 if we are not."""
     pong_received_ms: int = 0
-    """Its last PONG, to us or to a node that has gossiped about it."""
+    """The node's last PONG, to us or to a node that has gossiped about it."""
     data_received_ms: int = 0
-    """Its last packet with a full header, on any link."""
+    """The node's last packet with a full header, on any link."""
 
     # Failure detection
 
@@ -203,7 +203,7 @@ class Node:
     first_exit_ms: int = 0
     """The first of those exits."""
     returned_ms: int = 0
-    """Its first PONG after the last of them."""
+    """The node's first PONG after the last of them."""
 
     # Our last vote to replace this primary
 
@@ -215,11 +215,11 @@ class Node:
     # What it has last sent in Shoal's own messages
 
     voter_status: VoterStatus | None = None
-    """Its list of the voters."""
+    """The node's list of the voters."""
     has_witness_directive: bool = False
     """Whether it has `cluster-witness`."""
     desired_state: DesiredState | None = None
-    """Its version of the cluster's layout."""
+    """The node's version of the cluster's layout."""
     fencing_table: FencingTable | None = None
     """The copy that it has saved."""
     watermark: Watermark | None = None

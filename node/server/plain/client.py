@@ -404,7 +404,7 @@ class PlainClient(ClientPipeline):
         self._resend(waiting)
 
     def _resend(self, waiting: list[Request]) -> None:
-        """Route the requests anew. One with a fallback stays on its upstream, or else gets that reply."""
+        """Reroute the requests. One with a fallback stays on its upstream, or else gets that reply."""
         for request in waiting:
             if (fallback := _fallback_of(request)) is None:
                 self._route(request)
