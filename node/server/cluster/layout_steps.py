@@ -41,9 +41,8 @@ class LayoutSteps:
             check_slots_may_move(self._context)
             if effect.slots & ~view.myself.slot_bits or effect.target not in view.nodes:
                 raise CommandError("ERR The cluster has changed meanwhile")
-            if any(job.is_export and job.slots & effect.slots for job in self._migrations.running):
-                # The planner sees an operator's migration only once that has paused its slots.
-                raise CommandError("ERR Some of the slots are migrating already")
+            # The planner sees an operator's migration only once that has paused its slots.
+            self._migrations.check_not_exporting(effect.slots)
         except CommandError as error:
             self._cluster.step(ExportEnded(str(error).removeprefix("ERR ")))
         else:

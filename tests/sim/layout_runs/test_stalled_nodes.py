@@ -242,7 +242,7 @@ def test_the_layout_leaves_a_slot_to_an_operators_stalled_migration():
     fleet.set_layout(Layout(3, 1))
     fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, SLOT_COUNT // 2 - 2, "NODE", target.id)
     fleet.run_until(
-        lambda: "migrating already" in fleet.info(source)["cluster_layout_obstacle"], "the layout yields"
+        lambda: "already migrating" in fleet.info(source)["cluster_layout_obstacle"], "the layout yields"
     )
     repair()
     fleet.settle()

@@ -16,6 +16,7 @@ from functools import cached_property, partial
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import paused_slots
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.node import Node
@@ -104,6 +105,12 @@ class SlotMigrations:
                     self.journal.write(replace(handoff, stage=Stage.DISCARDING))
 
     # --- starting and stopping ---------------------------------------------------------------------
+
+    def check_not_exporting(self, slots: int) -> None:
+        """Raise CommandError if any of these slots is in an export whose outcome is still open."""
+        for job in self.running:
+            if job.is_export and job.outcome is None and job.slots & slots:
+                raise CommandError(f"ERR I am already migrating slot {next(slots_of(job.slots & slots))}.")
 
     def start_export(
         self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()

@@ -168,6 +168,4 @@ def check_can_export(session: ServerSession, slots: int) -> None:
     if slots & ~view.myself.slot_bits:
         raise CommandError("ERR Slots are not served by this node.")
     check_slots_may_move(session.server.context)
-    for job in migrations_of(session).running:
-        if job.is_export and job.outcome is None and job.slots & slots:
-            raise CommandError(f"ERR I am already migrating slot {next(slots_of(job.slots & slots))}.")
+    migrations_of(session).check_not_exporting(slots)
