@@ -268,6 +268,9 @@ class Call:
     def hand_out(self, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
         """Report elements that have left a list and exist only in the reply, for `at-least-once-pops`."""
 
+    def hold_import_reply(self) -> None:
+        """Delay the reply until the replicas have the write, because a MIGRATE then deletes its own copy."""
+
     def wake_waiters(self, key: bytes) -> None:
         """Let clients that are blocked on this key try again, after a change that WATCH does not see."""
 

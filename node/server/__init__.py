@@ -6,7 +6,7 @@ A runtime creates one `Server` and drives it in turns:
 2. `connect`, `receive_all` and `disconnect` for what happened on the sockets. Commands run here.
 3. `take_effects`, and perform them in order: append to the AOF, fsync, save nodes.conf, and so on.
 4. Only then send `session.out` for each session in `outgoing`, and close the sessions in `closing`.
-   In durable mode, `Server.durable` takes part in steps 3 and 4.
+   In durable mode, `Server.durable` takes part in steps 3 and 4. `Server.import_replies` does in step 4.
 5. Start the next turn at once if `wants_turn`. Otherwise wait for input, the next tick or `jobs.next_ms`.
 
 `node/runtime/network/reactor.py` is the real loop, and `tests/unit/server/client.py` a minimal one.

@@ -75,6 +75,7 @@ def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
     context = server.context
     propagation = server.propagation
     journal = Journal(context, cluster, propagation, server.aof, server.replication.loaded_handoffs)
+    server.import_replies.journal = journal
     server.slot_migrations = SlotMigrations(
         context,
         cluster,

@@ -27,6 +27,7 @@ from shoal.node.server.clients.failed_proxies import FailedProxies
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.import_replies import ImportReplies
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.cluster.scan_tickets import ScanTickets
@@ -134,7 +135,12 @@ class Server:
         """Empty until the plain port opens."""
         self._condition_log = ConditionLog(self)
         self.jobs = Schedule(self.gates, self._list_jobs())
-        self._queues = self.runnable, self.blocked_on_keys.ready, self.stepping.sessions
+        self._queues = (
+            self.runnable,
+            self.blocked_on_keys.ready,
+            self.stepping.sessions,
+            self.import_replies.held,
+        )
         add_subscribers(self.keyspace)
         config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self.prepare_plain_port)
         self.prepare_plain_port()
@@ -178,6 +184,7 @@ class Server:
         self.stepping = Stepping(context, self.blocked, self.runner)
         self.keys_in_flight = KeysInFlight(context, self.runner, self.blocked, self.blocked_on_keys)
         self.imported_keys = ImportedKeys(context)
+        self.import_replies = ImportReplies(context)
 
     def _create_command_sources(self, context: ServerContext) -> None:
         """The primary and the AOF, then scripts, then clients."""
@@ -238,6 +245,7 @@ class Server:
         if self.durable is not None:
             self.durable.step_down()
         self.keys_in_flight.release_all()
+        self.import_replies.step_down()
         self.pop_log.step_down()
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
@@ -263,6 +271,7 @@ class Server:
         replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
         fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
         plain = self.plain_ports
+        imports = self.import_replies
         return [
             Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
@@ -279,6 +288,7 @@ class Server:
             Job(self.pop_returns.run, self.pop_returns.due_ms, work=pops.abandoned, waits_for=SCRIPT),
             Job(replicas.advance, replicas.due_ms, replicas.latest_ms, work=replicas.stream.attached),
             Job(blocked.wake_due, timeouts.first_ms, lambda: timeouts.next_batch_ms, work=timeouts.heap),
+            Job(imports.time_out, lambda: imports.next_deadline_ms() or NEVER, work=imports.held),
             Job(postponed.retry, lambda: NOW if postponed.needs_retry else NEVER, work=postponed.sessions),
             Job(on_keys.retry_due, on_keys.first_retry_ms, work=on_keys.retries, waits_for=PAUSE | LOADING),
             Job(lambda: plain[0].forwarding.retry_due(), lambda: plain[0].forwarding.retry_ms, work=plain),

@@ -250,6 +250,10 @@ class ServerSession(Session):
         if self.server.config.at_least_once_pops:
             self.server.pop_log.remember(self, key, elements, left=left)
 
+    def hold_import_reply(self) -> None:
+        if self.can_wait and not (self.is_link or self.is_on_plain_port):
+            self.server.import_replies.hold(self)
+
     def wake_waiters(self, key: bytes) -> None:
         self.server.blocked_on_keys.wake(self.db, key)
 

@@ -27,6 +27,7 @@ from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server import gate_checks
+from shoal.node.server.cluster.import_replies import ImportReplies
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.durable_mode import DurableMode
@@ -187,6 +188,11 @@ def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
 @bug("took over and forgot", operation="reshard_by_key")
 def keep_open_slots_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "receive_from_primary", _do_nothing)
+
+
+@bug("accepted the migrated key", operation="reshard_by_key")
+def answer_migrate_before_the_replicas(patch: MonkeyPatch) -> None:
+    patch.setattr(ImportReplies, "hold", _do_nothing)
 
 
 @bug("demoted primary", operation="reshard_by_key fail_over")

@@ -17,12 +17,13 @@ from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pong_times
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.voters import compaction
+from shoal.node.server.cluster.migrate import KeysInFlight
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
 from shoal.node.server.replication import primary_link
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.marker_log import MarkerLog
-from shoal.node.server.state.effects import RoleChanged
+from shoal.node.server.state.effects import MigrateKeys, RoleChanged
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.availability import Availability, Copies
 from tests.sim.checkers.confirmations import OnePrimaryConfirms
@@ -35,6 +36,7 @@ from tests.sim.checkers.jobs import JobsSurvive
 from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
+from tests.sim.checkers.migrated_keys import MigratedKeysAreReplicated
 from tests.sim.checkers.record_floor import FloorSparesOpenHandoffs
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
@@ -96,6 +98,7 @@ class World(Cluster):
         self.stories = Stories(self, Random(f"{seed} stories"))
         self.copies, self.jobs, self.last_copies = Copies(self), JobsSurvive(self), LastCopiesSurvive(self)
         self.availability = Availability(self, self.copies)
+        self._migrated_keys = MigratedKeysAreReplicated(self)
         self._checkers: list[Checker] = [
             self.lineages,
             self.loss_budget,
@@ -111,6 +114,7 @@ class World(Cluster):
             RestartsKeepData(self),
             CompleteNodesForgetNothing(self),
             EmptyPrimariesWait(self),
+            self._migrated_keys,
             self.writes,
             self.copies,
             self.jobs,
@@ -382,7 +386,25 @@ class World(Cluster):
             (FullSyncReceiver, "install", observe_install),
             (primary_link.PrimaryLink, "_connected", observe_connected),
             *self._confirmation_observers(),
+            *self._migrate_observers(),
         ]
+
+    def _migrate_observers(self) -> list[tuple[object, str, object]]:
+        begin = KeysInFlight.begin
+        finish = KeysInFlight.finish
+
+        def observe_begin(keys: KeysInFlight, request: MigrateKeys) -> None:
+            self._migrated_keys.began(request)
+            begin(keys, request)
+
+        def observe_finish(
+            keys: KeysInFlight, request: MigrateKeys, restored: list[bytes], error: str | None
+        ) -> None:
+            if self._migrated_keys in self._checkers:
+                self._migrated_keys.finished(request, restored)
+            finish(keys, request, restored, error)
+
+        return [(KeysInFlight, "begin", observe_begin), (KeysInFlight, "finish", observe_finish)]
 
     def _confirmation_observers(self) -> list[tuple[object, str, object]]:
         checker, send, acknowledge = OnePrimaryConfirms(), MarkerLog.send, Confirmations.acknowledge

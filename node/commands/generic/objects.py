@@ -265,6 +265,7 @@ def _restore(
     internal=True,
 )
 def restore_asking(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
+    call.hold_import_reply()
     return restore(call, key, ttl, payload, *args)
 
 

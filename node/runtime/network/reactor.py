@@ -250,6 +250,8 @@ class Reactor:
             server.tracking.broadcast()
         is_steady = server.durable is None or server.durable.allows_quick_turns
         self.allows_quick_turns = is_steady and not self.is_idle
+        if server.import_replies.held:
+            server.import_replies.sort_output()
         if server.durable is not None:
             server.durable.sort_output()
         while server.outgoing:

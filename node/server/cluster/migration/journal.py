@@ -26,7 +26,7 @@ GETACK_PREFIX = b"handoffs="
 """Replicas get all handoffs as the argument of REPLCONF GETACK, which other servers ignore."""
 
 
-class _Position(NamedTuple):
+class Position(NamedTuple):
     """A point in the replication stream. Every replica that has synced has reached the default one."""
 
     replid: str = ""
@@ -54,7 +54,7 @@ class Journal:
         self.view = cluster.view
         self.handoffs = cluster.view.handoffs
         self._published = published
-        self._position = _Position()
+        self._position = Position()
         """Where the stream was after the last change of the handoffs."""
         self.on_primary_finished: Callable[[], None] = lambda: None
         """Called on a replica when its primary has dropped a handoff."""
@@ -92,17 +92,17 @@ class Journal:
         if stream.is_recording:
             self._propagation.flush()
             stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
-            self._position = self._request_acks()
+            self._position = self.request_acks()
 
-    def _request_acks(self) -> _Position:
+    def request_acks(self) -> Position:
         """Ask the replicas for an ACK, and return the position to wait for.
 
         An acknowledgment covers only what precedes its request.
         """
         stream = self._stream
         stream.needs_marker = True
-        position = _Position(stream.history.replid, stream.history.offset, stream.needed_sequence)
-        if stream.attached:
+        position = Position(stream.history.replid, stream.history.offset, stream.needed_sequence)
+        if stream.attached and not stream.is_frozen:
             stream.forward(GETACK)
         return position
 
@@ -144,14 +144,14 @@ class Journal:
     @property
     def has_all_replicas(self) -> bool:
         """Whether all working replicas are connected and have finished their sync."""
-        return self._is_replicated(_Position())
+        return self._is_replicated(Position())
 
     def is_confirmed(self) -> bool:
         """Whether the handoffs of earlier turns of the event loop are on disk and on all working replicas."""
         if self.save_error or self._stream.is_frozen or not self.is_published:
             return False
         if self._position.replid != self._stream.history.replid:
-            self._position = self._request_acks()  # after a failover, other replicas may be behind
+            self._position = self.request_acks()  # after a failover, other replicas may be behind
         return self._is_replicated(self._position)
 
     def confirm_handoffs(self) -> Steps:
@@ -177,21 +177,25 @@ class Journal:
 
     def wait_for_replicas(self) -> Steps:
         """Wait until all working replicas have applied all writes so far."""
-        position = self._request_acks()
+        position = self.request_acks()
         while not self._is_replicated(position):
             yield WAIT
 
-    def _is_replicated(self, position: _Position) -> bool:
-        """Whether every working replica has reached a position, and durable mode has confirmed it.
-
-        If the history has restarted since, any replica that is online has synced with a later state.
-        """
+    def _is_replicated(self, position: Position) -> bool:
+        """Whether every working replica has reached a position, and durable mode has confirmed it."""
         if self._context.config.cluster_durable_replicas:
             sequence = min(position.sequence, self._stream.needed_sequence)  # a full sync can lower it
             if self._stream.confirmed_sequence < sequence or self._context.gates.durability_problem:
                 return False
+        return not self.replicas_behind(position)
+
+    def replicas_behind(self, position: Position) -> list[str]:
+        """Return the IDs of the working replicas that have not acknowledged a position.
+
+        If the history has restarted since, any replica that is online has synced with a later state.
+        """
         offset = max(position.offset, 1) if position.replid == self._stream.history.replid else 1
-        return not self._replicas_except(lambda replica: replica.has_applied(offset))
+        return self._replicas_except(lambda replica: replica.has_applied(offset))
 
     def why_databases_cannot_move(self) -> str:
         """Name a replica that lacks `cluster-whole-databases`, or return an empty string.

@@ -34,6 +34,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
 
     Routing uses only the first key, so this function checks that the others are in the same slot.
     """
+    session.hold_import_reply()
     if session.can_wait and any(map(takes_long, args[2::3])):
         return session.run_in_steps(_prepare(session, args))
     return _restore(session, args, {})
