@@ -95,6 +95,8 @@ class ReplicationProgress(NamedTuple):
     """Whether a restart would bring back the dataset, except perhaps its last seconds."""
     has_aof: bool = True
     """Whether those files are an AOF, as opposed to a snapshot."""
+    primary_link_opened_ms: int | None = None
+    """When the connection to the primary was opened, or None without one. It may not have synced yet."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,10 +52,10 @@ def _update_link(
     if has_input:
         data_age.record_sync(context)
     if event.primary_link_up and not context.primary_link_up:
-        context.primary_link_up_ms = context.now_ms
         context.announced_offset = 0  # a new history may have begun
     if event.primary_link_up and context.offset and not had_copy:
         # Peers omit us from CLUSTER SLOTS until they hear this, and in a large cluster we rarely ping each.
         context.announcement.is_pending = True
     context.primary_link_up = event.primary_link_up
+    context.primary_link_opened_ms = event.primary_link_opened_ms
     context.primary_last_seen_ms = event.primary_last_seen_ms

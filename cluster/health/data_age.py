@@ -143,11 +143,15 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
 
 
 def _may_have_restarted(context: Context, primary: Node) -> bool:
-    """Whether a bus link with our primary is newer than our open replication link to it."""
-    if not context.primary_link_up:
+    """Whether a bus link with our primary is newer than our open replication link to it.
+
+    That includes a link that has yet to sync, because late input from the former process can complete a sync.
+    """
+    opened_ms = context.primary_link_opened_ms
+    if opened_ms is None:
         return False
     links = primary.link, context.view.links.get(primary.inbound_link)
-    return any(link is not None and link.created_ms > context.primary_link_up_ms for link in links)
+    return any(link is not None and link.created_ms > opened_ms for link in links)
 
 
 def check_caught_up(context: Context) -> None:

@@ -155,8 +155,8 @@ class Context:
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
         self.primary_link_up = False
         """Whether this replica has synced, and still has its replication link."""
-        self.primary_link_up_ms = 0
-        """When that link last came up."""
+        self.primary_link_opened_ms: int | None = None
+        """When that link was opened, even if it has not synced yet. None while it is closed."""
         self.primary_link_lost_ms = 0
         """When that link last broke."""
         self.primary_last_seen_ms: int | None = None

@@ -383,8 +383,8 @@ class ClusterMode:
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
             case ReconnectToPrimary():
-                if (link := self._replication.primary_link) is not None and link.is_connected:
-                    link.drop("the primary may have restarted")
+                if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
+                    link.drop("reconnecting to rule out a restart of the primary")
             case TryLogin() if self.trial_login is not None:
                 self.trial_login.begin(effect)
             case ExportSlots() | LeaveCluster():

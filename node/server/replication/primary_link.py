@@ -98,6 +98,8 @@ class PrimaryLink:
         self.link_id = 0
         """Identifies the current connection, so that events of an older one can be ignored."""
         self.state = LinkState.CONNECT
+        self.opened_ms: int | None = None
+        """When the current connection was opened. None until then."""
         self.last_seen_ms: int | None = None
         """The time of the last input while connected, if any. It survives a disconnection."""
         self.down_since_ms = context.keyspace.steady_ms
@@ -150,6 +152,7 @@ class PrimaryLink:
     def connect(self, *, delay_ms: int) -> None:
         """Request a new connection. The runtime then calls `opened` or `closed`."""
         self.link_id = next(self._link_ids)
+        self.opened_ms = None
         self._term, self._proof = self._markers.promised, LinkProof(self._context, None)
         self._set_state(LinkState.CONNECTING)
         self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
@@ -159,6 +162,7 @@ class PrimaryLink:
         """Start the handshake."""
         config, history = self._context.config, self._stream.history
         self._last_input_ms = self._context.keyspace.steady_ms
+        self.opened_ms = self._context.keyspace.steady_ms
         me = self._context.cluster.view.myself if self._context.cluster is not None else None
         primary = me.primary if me is not None else None
         login = LinkLogin(self._context, self._member(), as_replica=True)

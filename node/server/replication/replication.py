@@ -144,6 +144,7 @@ class Replication:
             may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
             has_current_files=self._has_current_files,
             has_aof=self._context.config.appendonly,
+            primary_link_opened_ms=link.opened_ms,
         )
 
     @property

@@ -208,3 +208,23 @@ def test_late_input_from_a_crashed_primary_does_not_count_against_its_offset_aft
     repair()
     cluster.run(200)
     assert shard.value_after_outage_of_the_others(loses_power=False) == "old"
+
+
+def test_a_sync_that_a_crashed_primary_has_granted_does_not_count_against_its_new_offset():
+    shard = Shard()
+    cluster = shard.cluster
+    repair = gray_faults.break_link(shard.primary, shard.replica, PORT, refuses=True)
+    shard.import_slot()
+    shard.others.pop().kill()  # the spare
+    cluster.run(100)
+    repair()
+    cluster.run_until(lambda: shard.primary.server.replication.stream.attached, "PSYNC arrives", every_ms=1)
+    repair = shard.break_link()
+    assert not shard.replica.server.replication.progress().primary_link_up
+    shard.primary.kill()
+    shard.primary.start()
+    cluster.run(TIMEOUT_MS // 2)
+    shard.primary.pause()
+    repair()
+    cluster.run(200)
+    assert shard.value_after_outage_of_the_others(loses_power=False) == "old"
