@@ -7,7 +7,7 @@ import sys
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.migration.capacity import warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable
@@ -49,6 +49,7 @@ async def run_del_node(
         moves = await _plan_drain(cluster, node, printer) if node.entry.ranges else []
         if moves:
             check_may_split(view, printer)
+        await require_durable_replicas(cluster, moves)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

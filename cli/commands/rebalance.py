@@ -8,7 +8,7 @@ from fractions import Fraction
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
-from shoal.cli.migration.capacity import warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
@@ -65,6 +65,7 @@ async def run_rebalance(
         for line in moving_databases(view, moves):
             printer.line(line)
         ends_single_shard = check_may_split(view, printer)
+        await require_durable_replicas(cluster, moves)
         await warn_if_too_large(cluster, moves, printer)
         if simulate:
             return report_dry_run(moves, printer)

@@ -9,7 +9,7 @@ from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
-from shoal.cli.migration.capacity import warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import require_movable, resumed_moves
@@ -63,6 +63,7 @@ async def run_reshard(
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
         check_may_split(view, printer)
+        await require_durable_replicas(cluster, moves)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

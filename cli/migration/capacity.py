@@ -1,4 +1,4 @@
-"""Warn if a plan would put more data on a node than its `maxmemory` allows."""
+"""Check whether the targets of a plan have the memory and the replicas for their new slots."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import ReplyError
+from shoal.cli.console.wording import count
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import Cluster, expect_text
+from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import bytes_to_move
 from shoal.cluster.plans import Move
@@ -23,6 +25,28 @@ class Memory(NamedTuple):
     @property
     def evicts(self) -> bool:
         return self.limit > 0 and self.policy != "noeviction"
+
+
+async def require_durable_replicas(cluster: Cluster, moves: Sequence[Move]) -> None:
+    """Raise CliError if a target has fewer replicas than its `cluster-durable-replicas`.
+
+    It would refuse an atomic migration. Key by key, it would get slots that it cannot serve.
+    """
+    view = cluster.view
+    for target in sorted({move.target for move in moves}):
+        try:
+            reply = await cluster.connection(target).call("INFO", "replication")
+        except ReplyError:
+            continue  # the user may lack the permission
+        state = parse_info(expect_text(reply))
+        needed = needed_replicas(state)
+        has_enough_links = f"slave{needed - 1}" in state  # its replicas may be unreachable only for us
+        if len(view.replicas_of(target)) < needed and not has_enough_links:
+            address = view.find(target).address
+            raise CliError(
+                f"{address} cannot serve slots, because durable mode needs {count(needed, 'replica')} for it",
+                [f"Start its replicas, or add one: shoal add-node NEW_NODE {address} --primary-id {address}"],
+            )
 
 
 async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
@@ -77,5 +101,5 @@ def _explain(memory: Memory, added: int) -> str:
     )
 
 
-def megabytes(count: int) -> str:
-    return f"{count / 2**20:.1f} MB"
+def megabytes(size: int) -> str:
+    return f"{size / 2**20:.1f} MB"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from shoal.cli.errors import CliError
 from shoal.cluster.settings import Layout
 from shoal.node.server.conditions import reporting
 from tests.sim.conditions.asking import explain, run_remedy, why
@@ -132,11 +133,29 @@ def test_the_check_fails_between_the_crashes_of_a_replica_that_writes_need(repli
     assert run_tool(cluster, "check")[0] == status
 
 
-def test_a_forced_fix_gives_no_slots_to_a_durable_primary_without_a_replica():
+def durable_cluster_with_a_spare():
     cluster = Cluster(0, (1, 1, 1), cluster_durable_replicas=1)
     spare = cluster.add_node("10.0.9.9")
     cluster.ask(spare, "CLUSTER", "MEET", *cluster.nodes[0].address)
     cluster.run(3000)
+    return cluster, spare
+
+
+def test_no_slots_move_to_a_durable_primary_until_it_has_a_replica():
+    cluster, spare = durable_cluster_with_a_spare()
+    reshard = ("reshard", "--to", spare.id, "--ranges", "0", "--yes")
+    for command in (reshard, ("rebalance", "--use-empty-primaries")):
+        with pytest.raises(CliError, match="durable mode needs 1 replica"):
+            run_tool(cluster, *command)
+    assert cluster.ask(cluster.nodes[0], "SET", FIRST_KEY, "new") == "OK"
+    cluster.ask(cluster.shards[1][1], "CLUSTER", "REPLICATE", spare.id)
+    cluster.run(1000)
+    assert run_tool(cluster, *reshard)[0] == 0
+    assert cluster.ask(spare, "GET", FIRST_KEY) == "new"
+
+
+def test_a_forced_fix_gives_no_slots_to_a_durable_primary_without_a_replica():
+    cluster, spare = durable_cluster_with_a_spare()
     for node in cluster.shards[0]:
         node.kill()
     cluster.run(5000)
