@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pytest import MonkeyPatch
 
+from shoal.cluster.voters import reconfiguration
 from shoal.node.server.cluster.shared_state.ballots import Ballots
 from shoal.node.server.cluster.shared_state.entries import EntryTable
 from shoal.node.server.cluster.shared_state.libraries import SharedLibraries
@@ -11,6 +12,7 @@ from shoal.node.server.cluster.shared_state.peers import Peers
 from shoal.node.server.cluster.shared_state.shared_state import UNCHANGED, SharedState
 from shoal.node.server.cluster.shared_state.store import Store
 from tests.sim.bugs import bug
+from tests.sim.shared_state.trial import NewVoters
 
 
 @bug("revived", feature="shared", fault="kill")
@@ -41,6 +43,11 @@ def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
     patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
     patch.setattr(Ballots, "is_overtaken", lambda ballots, claim, written: False)
+
+
+@bug("revived", trial=NewVoters)
+def change_voters_without_a_handover(patch: MonkeyPatch) -> None:
+    patch.setattr(reconfiguration, "_has_quorum_with_equal_state", reconfiguration._has_quorum)
 
 
 @bug("lost edit", feature="shared small")

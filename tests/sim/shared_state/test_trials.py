@@ -6,12 +6,17 @@ import pytest
 
 from tests.sim.bugs import bugs_of
 from tests.sim.runs import Settings, is_found
+from tests.sim.shared_state.trial import NewVoters
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_all_nodes_end_equal_and_no_deleted_name_comes_back(seed):
     result = Settings(features=("shared",)).run(seed)
     assert not result.problem and result.counts["shared changes acknowledged"]
+
+
+def test_new_voters_let_no_node_catch_up_without_a_deletion():
+    NewVoters(0).run()
 
 
 @pytest.mark.parametrize("bug", bugs_of("shared_state"))
