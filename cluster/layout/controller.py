@@ -89,8 +89,10 @@ def _exchange_statuses(context: LayoutContext, desired: DesiredState) -> Statuse
 
 
 def _is_decommissioned(context: LayoutContext) -> bool:
-    """Whether a quorum has forgotten this node, so that it may delete its data and leave."""
+    """Whether a quorum has forgotten this node, and no shard needs its data, so that it may leave."""
     if not context.controller.is_rejoining or context.health is not Health.OK:
+        return False
+    if detach.is_unfenced_member(context):
         return False
     return context.view.is_majority_where(
         lambda node: node.is_myself or rejoin.has_forgotten_us(context, node)

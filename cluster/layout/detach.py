@@ -17,6 +17,7 @@ from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.membership import pings
 from shoal.cluster.state.node import Node
+from shoal.cluster.voters import fencing
 
 
 def advance(context: LayoutContext, node_id: str) -> None:
@@ -49,6 +50,20 @@ def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
     if node_id == context.myself.id and _is_durable_member(context):
         return False
     return not any(node_id in status.attached_replicas for status in known.values())
+
+
+def is_unfenced_member(context: LayoutContext) -> bool:
+    """Whether this node is a member of a durable shard, and the fencing table shows no later removal.
+
+    Such a node keeps its data even if it was forgotten: a peer may have acted on an outdated status, just
+    as the primary attached it again. It rejoins instead, and is then detached as usual.
+    """
+    state = context.durable_state
+    if state is None or not fencing.is_in_force(context.view):
+        return False
+    entry = context.view.fencing_table.entry(state.shard)
+    is_fenced = entry.position > state.position and context.myself.id not in entry.members
+    return _is_durable_member(context) and not is_fenced
 
 
 def _is_durable_member(context: LayoutContext) -> bool:

@@ -66,9 +66,13 @@ def _must_not_forget(context: Context, node: Node) -> bool:
     """Whether `node` is this one, our primary, or a live member of our durable shard.
 
     Another node's planner may take a member for lost that has just returned, and has confirmed writes.
+    While we recover from a restart, our marker may be old or gone, so any node of the shard may be a member.
     """
-    marker = (
-        context.durable_state.marker if context.durable_state and fencing.is_in_force(context.view) else None
-    )
-    is_member = marker is not None and node.id in marker.ids and not node.has_timed_out
-    return is_member or node in (context.myself, context.myself.primary)
+    if node in (context.myself, context.myself.primary):
+        return True
+    state = context.durable_state
+    if state is None or not fencing.is_in_force(context.view) or node.has_timed_out:
+        return False
+    if state.is_recovering and node.id in state.nodes:
+        return True
+    return state.marker is not None and node.id in state.marker.ids

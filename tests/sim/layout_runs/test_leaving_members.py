@@ -1,0 +1,49 @@
+"""A durable member that is leaving keeps its copy, and its place in the shard, until it is detached."""
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.scenarios import DURABLE, KEY, LONG_MS
+from tests.sim.nodes import gray_faults
+from tests.sim.nodes.node import PORT
+
+
+def shard_with_a_leaving_replica():
+    """The replica has to stay, because there is no spare."""
+    directives = {"cluster_node_timeout": 3000, "cluster_blacklist_ttl": 5}
+    fleet = Fleet(0, 3, Layout(1, 2), appendonly=True, **directives, **DURABLE).settle()
+    primary = fleet.owner_of(0)
+    leaving, other = (node for node in fleet.nodes if node is not primary)
+    fleet.ask(leaving, "CLUSTER", "LEAVE")
+    return fleet, primary, leaving, other
+
+
+def test_a_primary_without_its_data_does_not_forget_the_only_copy():
+    fleet, primary, leaving, other = shard_with_a_leaving_replica()
+    repair = gray_faults.break_link(primary, other, PORT, refuses=True)
+    assert fleet.ask(primary, "SET", KEY, "confirmed") == "OK"
+    fleet.ask(other, "CLUSTER", "FORGET", leaving.id)  # as its planner does after an outdated status
+    primary.kill()
+    primary.storage.erase(keep=[primary.nodes_conf.NAME])
+    repair()
+    fleet.restart(primary)
+    fleet.run(4 * LONG_MS)
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "confirmed"
+
+
+def test_a_member_that_is_forgotten_too_early_keeps_its_keys():
+    fleet, primary, leaving, other = shard_with_a_leaving_replica()
+    fleet.ask_all(primary, [("SET", KEY, "confirmed"), ("WAIT", 2, 0)])
+    gray_faults.break_link(primary, leaving, PORT)
+    for node in (primary, other):
+        fleet.ask(node, "CLUSTER", "FORGET", leaving.id)
+    fleet.run(LONG_MS)
+    assert fleet.ask(leaving, "DBSIZE") == 1
+
+
+def test_a_member_that_was_replaced_while_it_was_down_still_leaves():
+    fleet, _, leaving, _ = shard_with_a_leaving_replica()
+    former_id = leaving.id
+    leaving.kill()
+    fleet.add()
+    fleet.settle().restart(leaving)
+    fleet.run_until(lambda: leaving.id != former_id, "it leaves")
