@@ -103,3 +103,21 @@ def test_a_migrate_that_times_out_keeps_its_key_and_can_be_repeated():
     assert replies == [5, "OK"]
     assert slot.cluster.ask_all(slot.target, [("ASKING",), ("GET", KEYS[0])]) == ["OK", "older"]
     assert not slot.target.server.import_replies.held
+
+
+def test_a_replica_that_has_heard_of_a_move_only_on_the_bus_is_not_elected():
+    slot = OpenSlot()
+    cluster = slot.cluster
+    cluster.ask(slot.source, "SET", tag_of(1), "old")
+    cluster.ask(slot.target, "CLUSTER", "BUMPEPOCH")  # as after an earlier slot of the same reshard
+    cluster.run(3000)
+    slot.break_link()
+    cluster.ask(slot.target, "CLUSTER", "SETSLOT", 1, "IMPORTING", slot.source.id)
+    cluster.ask(slot.source, "CLUSTER", "SETSLOT", 1, "MIGRATING", slot.target.id)
+    cluster.ask(slot.source, *slot.migrate(tag_of(1)))
+    for node in (slot.target, slot.source):
+        cluster.ask(node, "CLUSTER", "SETSLOT", 1, "NODE", slot.target.id)
+    cluster.run(200)
+    slot.target.kill(loses_power=True)
+    cluster.run(12_000)
+    assert not slot.replica.server.is_primary
