@@ -49,7 +49,7 @@ async def run_del_node(
         moves = await _plan_drain(cluster, node, printer) if node.entry.ranges else []
         if moves:
             check_may_split(view, printer)
-        await require_durable_replicas(cluster, moves)
+        await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

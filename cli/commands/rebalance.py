@@ -65,7 +65,7 @@ async def run_rebalance(
         for line in moving_databases(view, moves):
             printer.line(line)
         ends_single_shard = check_may_split(view, printer)
-        await require_durable_replicas(cluster, moves)
+        await require_durable_replicas(cluster, moves, printer, dry_run=simulate)
         await warn_if_too_large(cluster, moves, printer)
         if simulate:
             return report_dry_run(moves, printer)

@@ -63,7 +63,7 @@ async def run_reshard(
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
         check_may_split(view, printer)
-        await require_durable_replicas(cluster, moves)
+        await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
             return report_dry_run(moves, printer)

@@ -27,8 +27,10 @@ class Memory(NamedTuple):
         return self.limit > 0 and self.policy != "noeviction"
 
 
-async def require_durable_replicas(cluster: Cluster, moves: Sequence[Move]) -> None:
-    """Raise CliError if a target has fewer replicas than its `cluster-durable-replicas`.
+async def require_durable_replicas(
+    cluster: Cluster, moves: Sequence[Move], printer: Printer, *, dry_run: bool
+) -> None:
+    """Raise CliError if a target has fewer replicas than its `cluster-durable-replicas`. A dry run warns.
 
     It would refuse an atomic migration. Key by key, it would get slots that it cannot serve.
     """
@@ -43,10 +45,13 @@ async def require_durable_replicas(cluster: Cluster, moves: Sequence[Move]) -> N
         has_enough_links = f"slave{needed - 1}" in state  # its replicas may be unreachable only for us
         if len(view.replicas_of(target)) < needed and not has_enough_links:
             address = view.find(target).address
-            raise CliError(
-                f"{address} cannot serve slots, because durable mode needs {count(needed, 'replica')} for it",
-                [f"Start its replicas, or add one: shoal add-node NEW_NODE {address} --primary-id {address}"],
-            )
+            replicas = count(needed, "replica")
+            problem = f"{address} cannot serve slots, because durable mode needs {replicas} for it"
+            command = f"shoal add-node NEW_NODE {address} --primary-id {address}"
+            advice = f"Start its replicas, or add one: {command}"
+            if not dry_run:
+                raise CliError(problem, [advice])
+            printer.warning(f"{problem}. {advice}")
 
 
 async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:

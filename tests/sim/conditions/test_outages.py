@@ -147,11 +147,22 @@ def test_no_slots_move_to_a_durable_primary_until_it_has_a_replica():
     for command in (reshard, ("rebalance", "--use-empty-primaries")):
         with pytest.raises(CliError, match="durable mode needs 1 replica"):
             run_tool(cluster, *command)
+        assert run_tool(cluster, *command, "--dry-run")[0] == 0
     assert cluster.ask(cluster.nodes[0], "SET", FIRST_KEY, "new") == "OK"
     cluster.ask(cluster.shards[1][1], "CLUSTER", "REPLICATE", spare.id)
     cluster.run(1000)
     assert run_tool(cluster, *reshard)[0] == 0
     assert cluster.ask(spare, "GET", FIRST_KEY) == "new"
+
+
+def test_del_node_moves_no_slots_to_a_durable_primary_without_a_replica():
+    cluster = Cluster(0, (1, 1), cluster_durable_replicas=1)
+    leaving = cluster.nodes[0]
+    cluster.ask(cluster.shards[1][1], "CLUSTER", "REPLICATE", leaving.id)
+    cluster.run(1000)
+    assert run_tool(cluster, "del-node", leaving.id, "--dry-run")[0] == 0
+    with pytest.raises(CliError, match="durable mode needs 1 replica"):
+        run_tool(cluster, "del-node", leaving.id, "--yes")
 
 
 def test_a_forced_fix_gives_no_slots_to_a_durable_primary_without_a_replica():
