@@ -137,9 +137,17 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     if context.catch_up_offset is None or offset < context.catch_up_offset:
         context.catch_up_offset = offset
         if may_have_restarted and not context.is_durable:
-            context.emit(ReconnectToPrimary())
+            _rule_out_restart(context)
     if context.is_in_sync and context.offset >= offset and not may_have_restarted:
         check_caught_up(context)
+
+
+def _rule_out_restart(context: Context) -> None:
+    """Reconnect to the primary, but let a running sync finish first, because it would start over."""
+    if context.primary_link_up:
+        context.emit(ReconnectToPrimary())
+    else:
+        context.catch_up_offset = None  # we stay outdated, and try again at the next ping
 
 
 def _may_have_restarted(context: Context, primary: Node) -> bool:

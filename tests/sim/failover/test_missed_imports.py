@@ -228,3 +228,21 @@ def test_a_sync_that_a_crashed_primary_has_granted_does_not_count_against_its_ne
     repair()
     cluster.run(200)
     assert shard.value_after_outage_of_the_others(loses_power=False) == "old"
+
+
+def test_a_flapping_bus_link_does_not_restart_a_full_sync_during_a_reshard():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=TIMEOUT_MS, repl_backlog_size=16384)
+    primary, replica, _, source = cluster.nodes
+    repair = gray_faults.break_link(primary, replica, PORT, refuses=True)
+    cluster.ask_all(primary, [("SET", f"{tag_of(0)}{n}", cluster.rng.randbytes(5000)) for n in range(400)])
+    cluster.ask(primary, "CONFIG", "SET", "rdb-key-save-delay", 10_000, "repl-diskless-sync-delay", 0)
+    repair()
+    for slot in range(SLOT - 8, SLOT):
+        cluster.ask(primary, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+        cluster.ask(primary, "CLUSTER", "SETSLOT", slot, "NODE", primary.id)
+        repair = gray_faults.break_link(primary, replica, BUS_PORT, refuses=True)
+        cluster.run(50)
+        repair()
+        cluster.run(950)
+    assert len(replica.server.keyspace) == len(primary.server.keyspace)
+    cluster.run_until(lambda: not replica.view.myself.is_outdated, "the replica may take over again")
