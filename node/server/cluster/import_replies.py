@@ -93,6 +93,7 @@ class ImportReplies:
         if not session.out:
             self._context.outgoing.append(session)
         session.out += batch.output
+        session.skips_confirmation = False  # durable mode may have been turned on, and has not seen these
         if session.closing:
             self._context.closing.append(session)
         elif session.has_input:

@@ -121,3 +121,24 @@ def test_a_replica_that_has_heard_of_a_move_only_on_the_bus_is_not_elected():
     slot.target.kill(loses_power=True)
     cluster.run(12_000)
     assert not slot.replica.server.is_primary
+
+
+def test_a_write_behind_a_held_reply_waits_for_its_quorum_once_durable_mode_is_on():
+    cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=3000)
+    target, healthy, cut_off = cluster.shards[0]
+    gray_faults.break_link(target, cut_off, PORT)
+    client = cluster.connect(target)
+    client.send(RESTORES[0])
+    cluster.run(10)
+    for node in (healthy, cut_off, target):
+        cluster.ask(node, "CONFIG", "SET", "cluster-durable-replicas", 1)
+    cluster.run(500)
+    healthy.pause()
+    client.send(("SET", KEYS[1], "new"))
+    cluster.run(10)
+    client.send(("PING",))  # on its own, this reply would need no quorum
+    cluster.run(MAX_WAIT_MS)
+    assert client.replies == []
+    healthy.resume()
+    cluster.run(100)
+    assert client.replies == ["OK", "OK", "PONG"]
