@@ -84,7 +84,7 @@ def set_leaving(context: LayoutContext, *, is_leaving: bool) -> None:
 def _exchange_statuses(context: LayoutContext, desired: DesiredState) -> Statuses:
     """Publish this node's status, and return it with the current statuses of its peers."""
     own = statuses.own(context)._replace(consent=recovery.consent(context, desired))
-    statuses.announce(context, own)
+    statuses.announce(context, detach.status_for_peers(context, own))
     return statuses.collect(context, own)
 
 

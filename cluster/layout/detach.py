@@ -14,8 +14,10 @@ from __future__ import annotations
 
 from shoal.cluster.layout import health, statuses
 from shoal.cluster.layout.context import LayoutContext
+from shoal.cluster.layout.planning.steps import Action
 from shoal.cluster.layout.statuses import Statuses
 from shoal.cluster.membership import pings
+from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.node import Node
 from shoal.cluster.voters import fencing
 
@@ -45,6 +47,22 @@ def _lagging_replicas(context: LayoutContext, besides: str) -> list[Node]:
     ]
 
 
+def status_for_peers(context: LayoutContext, status: NodeStatus) -> NodeStatus:
+    """Return the status to publish. It still lists a working replica that we are about to forget.
+
+    So no peer forgets that replica before we do. Our plan could change while the status is on its way, and
+    the replica would confirm writes again. A lost replica is not listed, because two primaries may take it
+    for theirs, and would wait for each other.
+    """
+    step = context.controller.plan.runnable_step
+    if step is None or step.action is not Action.FORGET or not context.settings.runs_layout_controller:
+        return status
+    if not any(node.id == step.other and node.is_working for node in context.myself.replicas):
+        return status
+    listed = {step.other, *status.attached_replicas.split()}
+    return status._replace(attached_replicas=" ".join(sorted(listed)))
+
+
 def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
     """Whether no shard counts on the node's copy any more, so that the step may remove it."""
     if node_id == context.myself.id and _is_durable_member(context):
@@ -55,8 +73,8 @@ def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
 def is_unfenced_member(context: LayoutContext) -> bool:
     """Whether this node is a member of a durable shard, and the fencing table shows no later removal.
 
-    Such a node keeps its data even if it was forgotten: a peer may have acted on an outdated status, just
-    as the primary attached it again. It rejoins instead, and is then detached as usual.
+    Such a node keeps its data even if it was forgotten, as by a peer that took it for lost. It rejoins
+    instead, and is then detached as usual.
     """
     state = context.durable_state
     if state is None or not fencing.is_in_force(context.view):

@@ -21,7 +21,7 @@ def test_a_primary_without_its_data_does_not_forget_the_only_copy():
     fleet, primary, leaving, other = shard_with_a_leaving_replica()
     repair = gray_faults.break_link(primary, other, PORT, refuses=True)
     assert fleet.ask(primary, "SET", KEY, "confirmed") == "OK"
-    fleet.ask(other, "CLUSTER", "FORGET", leaving.id)  # as its planner does after an outdated status
+    fleet.ask(other, "CLUSTER", "FORGET", leaving.id)  # as Shoal 0.4 can after an outdated status
     primary.kill()
     primary.storage.erase(keep=[primary.nodes_conf.NAME])
     repair()
@@ -46,4 +46,19 @@ def test_a_member_that_was_replaced_while_it_was_down_still_leaves():
     leaving.kill()
     fleet.add()
     fleet.settle().restart(leaving)
+    fleet.run_until(lambda: leaving.id != former_id, "it leaves")
+
+
+def test_no_peer_forgets_a_working_replica_before_its_primary_does():
+    fleet, primary, leaving, other = shard_with_a_leaving_replica()
+    former_id = leaving.id
+    fleet.add()
+
+    def is_removed_from_members():
+        return former_id not in primary.cluster.machine.durable_state.agreed_marker.ids
+
+    fleet.run_until(is_removed_from_members, "the replica is detached", every_ms=1)
+    primary.cluster.machine._context.controller.step_due_ms += 1000  # it saw the step later than its peers
+    fleet.run(800)
+    assert former_id in other.view.nodes
     fleet.run_until(lambda: leaving.id != former_id, "it leaves")
