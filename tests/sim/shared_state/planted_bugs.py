@@ -36,12 +36,13 @@ def serve_before_catching_up(patch: MonkeyPatch) -> None:
 @bug("undone|revived", feature="shared small", fault="isolation")
 def change_in_a_minority(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_majority_saved", lambda peers, version: True)
+    patch.setattr(Peers, "have_groups_saved", lambda peers, groups, version: True)
 
 
 @bug("undone|revived", feature="shared small", story="missed_changes")
 def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
-    patch.setattr(SharedState, "_round", lambda *args: iter(()) if args[-1] == UNCHANGED else run(*args))
+    patch.setattr(SharedState, "_round", lambda *args, **_: iter(()) if args[-1] == UNCHANGED else run(*args))
     patch.setattr(Ballots, "is_overtaken", lambda ballots, claim, written: False)
 
 

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.quorum import is_joint_majority
+from shoal.cluster.quorum import can_reconfigure, is_joint_majority
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.view import ClusterView
@@ -182,6 +182,22 @@ class Peers:
             counts_myself=not self._store.save_error,
         )
 
+    def have_groups_saved(self, groups: Groups, version: int) -> bool:
+        """Whether, of each group, a majority has saved this version, or else all nodes that are not gone.
+
+        A node is gone if it no longer votes, and is forgotten, is down, or answers that it saves nothing.
+        """
+        saved = {node.id for node, peer in self._peers.items() if self._has_saved(peer, version)}
+        if not self._store.save_error:
+            saved.add(self._view.myself.id)
+        awaited = {
+            node.id
+            for node, peer in self._peers.items()
+            if not (node.has_timed_out or node.noaddr or (self._is_heard(peer) and peer.problem))
+        }
+        gone = frozenset().union(*groups).difference(awaited, *self._voter_groups())
+        return can_reconfigure(groups, saved, gone)
+
     def has_answered(self, node_id: bytes) -> bool:
         """Whether a node that shares its state has answered in the current round."""
         heard = (peer for peer in self._peers.values() if self._is_heard(peer) and peer.voters_digest)
@@ -261,7 +277,7 @@ class Peers:
             needs_exchange = peer.synced_version < version or (is_in_round and not counts_in_round)
             if needs_exchange and peer.request is None and _is_worth_asking(node):
                 due_ms = peer.retry_at_ms
-                if not is_in_round:
+                if not (is_in_round or self._lacks_local(peer)):
                     due_ms = max(due_ms, self._background_sync_at_ms)
                 if now_ms >= due_ms:
                     self._ask(peer, now_ms)
@@ -286,6 +302,10 @@ class Peers:
             if node not in self._peers and not node.handshake:
                 self._peers[node] = Peer(node)
 
+    def _lacks_local(self, peer: Peer) -> bool:
+        """Whether we still want the peer's unshared entries. That is urgent: we may soon join a shard."""
+        return self.wants_local and peer.local_entries is None
+
     def _disconnect(self, peer: Peer) -> None:
         if peer.link is not None:
             self._links.close(peer.link)
@@ -303,8 +323,7 @@ class Peers:
         lacking = self._first_part(table.encode(sorted(peer.missing_keys))) if peer.voters_digest else ()
         ids = self._view.myself.id.encode(), peer.node.id.encode()
         lacks_groups = not peer.voter_groups and self._view.assigned_bits != ALL_SLOTS
-        lacks_local = self.wants_local and peer.local_entries is None
-        digest = TELL_ALL if lacks_groups or lacks_local else table.digest
+        digest = TELL_ALL if lacks_groups or self._lacks_local(peer) else table.digest
         peer.link.send(encode_command((SYNC, *ids, digest, *lacking)))
         peer.missing_keys.clear()
 

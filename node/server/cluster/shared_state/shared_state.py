@@ -6,8 +6,8 @@ The rule: a node that starts serves no key until a majority of the voters has to
 first wins a ballot (see ballots.py), and with it a majority's entries. Then the command runs, with a
 greater counter than any of them has. The reply comes when a majority has saved the result.
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
-A change of the voter list hands the entries over (see `_publish_digest`). But a lost disk, or a failover
-while the primaries vote, can take that node away. So each round of exchanges also awaits all working nodes.
+New voters get the entries in a handover (see `_publish_digest` and handover.py). But a disk can be lost, and
+a catch-up does not wait for a handover between primaries. So each round also awaits all working nodes.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from shoal.node.server.cluster.shared_state.ballots import BALLOT, BALLOT_KEY, B
 from shoal.node.server.cluster.shared_state.config_edits import DEDUP, ConfigEdits
 from shoal.node.server.cluster.shared_state.directives import DIRECTIVE, SharedDirectives
 from shoal.node.server.cluster.shared_state.entries import Entry, Key
+from shoal.node.server.cluster.shared_state.handover import Handover
 from shoal.node.server.cluster.shared_state.libraries import LIBRARY, SharedLibraries
 from shoal.node.server.cluster.shared_state.local_copies import LocalCopies
 from shoal.node.server.cluster.shared_state.peers import ANY_VERSION, POLL_MS, STRAGGLER_MS, Peers
@@ -55,7 +56,7 @@ OVERTAKEN = "ERR A change on another node has overtaken this one, which may stil
 
 
 class Change(NamedTuple):
-    """A queued change, from a command or from an edit of this node's files."""
+    """A queued change, from a command, an edit of this node's files or a handover."""
 
     plan: Plan
     is_write: bool
@@ -72,6 +73,7 @@ class SharedState:
     """
 
     _view: ClusterView
+    _handover: Handover
     peers: Peers
     config_edits: ConfigEdits
 
@@ -126,6 +128,7 @@ class SharedState:
         """Begin to exchange entries. Call this once the cluster's state machine runs."""
         self._view = view
         self.peers = Peers(self._context, view, links, self.store, self._local_copies.local_entries)
+        self._handover = Handover(view, self.store.table)
         self.store.on_saved = self._publish_digest
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
         self._context.gates.awaits_shared_state = False
@@ -232,8 +235,12 @@ class SharedState:
             self.store.save()
         if not self._changes:
             self._ballots.end()  # one from before a restart
-            if self.config_edits.has_work and self._context.keyspace.steady_ms >= self._edits_due_ms:
+            now_ms = self._context.keyspace.steady_ms
+            if self.config_edits.has_work and now_ms >= self._edits_due_ms:
                 self._changes.append(self._share_edits())
+                self._wake()
+            elif self._catch_up is None and self._handover.is_due(now_ms):
+                self._changes.append(self._hand_over())
                 self._wake()
         if (self._catch_up is not None and self._has_voters) or self.peers.has_work:
             self._wake()
@@ -405,6 +412,17 @@ class SharedState:
             self.config_edits.mark_edits_shared()
         yield from self._end_ballot()
 
+    def _hand_over(self) -> Steps:
+        """Take one step towards recording the current primaries as the voters. A failed one is retried."""
+        keyspace = self._context.keyspace
+        change = Change(self._handover.plan_step, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
+        try:
+            yield from self._commit(change, WriteBatch(self.store, b""))
+        except CommandError as error:
+            self._context.log(Level.VERBOSE, f"The shared state is not handed over yet: {error}")
+            self._handover.back_off(keyspace.steady_ms, reply_timeout_ms(self._context))
+        yield from self._end_ballot()
+
     def _commit(self, change: Change, batch: WriteBatch) -> Generator[None, None, Reply]:
         """Win a ballot, run the change's plan, and wait until a quorum has saved its entries.
 
@@ -440,7 +458,8 @@ class SharedState:
         The first round keeps a node without a majority from claiming.
         """
         # If each queued change waited again for a majority, the last could run long after it was sent.
-        yield from self._round((), max(sent_ms, self._last_majority_ms), UNCHANGED)
+        since_ms = max(sent_ms, self._last_majority_ms)
+        yield from self._round((), since_ms, UNCHANGED, is_catch_up=self._catch_up is not None)
         losses = 0
         while True:
             if self._catch_up is not None:
@@ -481,9 +500,12 @@ class SharedState:
                     return
                 yield
 
-    def _round(self, changed: Iterable[Key], since_ms: int, error: str) -> Steps:
+    def _round(
+        self, changed: Iterable[Key], since_ms: int, error: str, *, is_catch_up: bool = False
+    ) -> Steps:
         """Wait until a majority has saved the entries that this node has now, and all working nodes too.
 
+        A round that also serves as the catch-up does without the recorded voters, because keys wait for it.
         Raises CommandError with `error` if no majority can, or none has one reply timeout after `since_ms`.
         """
         keyspace = self._context.keyspace
@@ -496,7 +518,8 @@ class SharedState:
                 raise CommandError(f"{error}: this node has left the cluster")
             peers.advance(is_in_round=True)
             is_late = keyspace.steady_ms >= deadline_ms
-            if peers.has_majority_saved(version):
+            recorded = [] if is_catch_up else self._handover.recorded_groups
+            if peers.has_majority_saved(version) and peers.have_groups_saved(recorded, version):
                 if is_late or not peers.awaits_stragglers(version):
                     self._last_majority_ms = keyspace.steady_ms
                     return
