@@ -21,10 +21,6 @@ def layout_of(node: Node) -> Layout:
     return node.server.config.cluster_layout
 
 
-def is_leaving(node: Node) -> bool:
-    return info_of(node)["cluster_leaving"] == "1"
-
-
 class Provider(Operator):
     def __init__(self, world: World, rng: Random) -> None:
         super().__init__(world, rng)
@@ -64,7 +60,7 @@ class Provider(Operator):
     def _provide(self, count: int) -> None:
         world = self._world
         staying = [
-            node for node in world.nodes if node not in world.faults.kept_down and not is_leaving(node)
+            node for node in world.nodes if node not in world.faults.kept_down and not node.view.is_leaving
         ]
         for _ in range(count - len(staying)):
             world.add_machine().start()
