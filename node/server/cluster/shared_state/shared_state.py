@@ -64,6 +64,8 @@ class Change(NamedTuple):
     sent_ms: int
     is_local: bool
     """Whether this node had no cluster then. A change for the cluster fails if the node leaves it."""
+    is_obsolete: Callable[[], bool] = lambda: False
+    """Whether it is no longer needed. It then claims no ballot, which would delay other changes."""
 
 
 class SharedState:
@@ -415,7 +417,13 @@ class SharedState:
     def _hand_over(self) -> Steps:
         """Take one step towards recording the current primaries as the voters. A failed one is retried."""
         keyspace = self._context.keyspace
-        change = Change(self._handover.plan_step, is_write=False, sent_ms=keyspace.steady_ms, is_local=False)
+        change = Change(
+            self._handover.plan_step,
+            is_write=False,
+            sent_ms=keyspace.steady_ms,
+            is_local=False,
+            is_obsolete=self._handover.is_obsolete,
+        )
         try:
             yield from self._commit(change, WriteBatch(self.store, b""))
         except CommandError as error:
@@ -431,7 +439,7 @@ class SharedState:
         store = self.store
         claim = None
         if not (change.is_local and self._is_alone):
-            claim = yield from self._win_ballot(change.sent_ms)
+            claim = yield from self._win_ballot(change)
         if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
         reply = change.plan(batch)
@@ -452,23 +460,25 @@ class SharedState:
         batch.on_success()
         return reply
 
-    def _win_ballot(self, sent_ms: int) -> Generator[None, None, Entry]:
+    def _win_ballot(self, change: Change) -> Generator[None, None, Entry]:
         """Claim ballots until a quorum accepts one, and return that claim.
 
         The first round keeps a node without a majority from claiming.
         """
         # If each queued change waited again for a majority, the last could run long after it was sent.
-        since_ms = max(sent_ms, self._last_majority_ms)
+        since_ms = max(change.sent_ms, self._last_majority_ms)
         yield from self._round((), since_ms, UNCHANGED, is_catch_up=self._catch_up is not None)
         losses = 0
         while True:
             if self._catch_up is not None:
                 self._end_catch_up()
-            while (other := self._ballots.current) is not None:
+            while (other := self._ballots.current) is not None and not change.is_obsolete():
                 yield from self._await_ballot_end(other)
                 losses += 1
                 if self._ballots.current == other:
                     break
+            if change.is_obsolete():
+                raise CommandError("ERR The change is no longer needed")
             claim = self._ballots.claim(losses)
             yield from self._round([BALLOT_KEY], self._context.keyspace.steady_ms, UNCHANGED)
             if self._ballots.has_won(claim):
@@ -496,6 +506,8 @@ class SharedState:
             self.peers.begin_round([BALLOT_KEY])
             while self.is_on and keyspace.steady_ms < deadline_ms:
                 self.peers.advance(is_in_round=True)
+                if self.peers.has_majority_saved(version):
+                    self._last_majority_ms = keyspace.steady_ms  # the next change's timeout starts here
                 if not self.peers.awaits_stragglers(version):
                     return
                 yield
