@@ -17,7 +17,7 @@ from shoal.cluster.failover import election, manual_failover, replica_migration,
 from shoal.cluster.health import data_age, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, links, pings, pong_times
+from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times
 from shoal.cluster.replacement import newcomer, vacancies
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.voters import compaction, fencing, reconfiguration
@@ -112,6 +112,7 @@ class Ticker:
         fencing.follow_voters(context)
         compaction.advance(context)
         fencing.spread(context)
+        forgetting.apply_deferred(context)
         controller.reconcile(context)
         readiness.advance(context)
         failure_detection.expire_reports(context)

@@ -67,7 +67,21 @@ def is_detached(context: LayoutContext, node_id: str, known: Statuses) -> bool:
     """Whether no shard counts on the node's copy any more, so that the step may remove it."""
     if node_id == context.myself.id and _is_durable_member(context):
         return False
+    if node_id != context.myself.id and _is_attached_in_table(context, node_id, known):
+        return False
     return not any(node_id in status.attached_replicas for status in known.values())
+
+
+def _is_attached_in_table(context: LayoutContext, node_id: str, known: Statuses) -> bool:
+    """Whether the fencing table lists the node as a member of a shard with data.
+
+    The table also reaches us through other peers, so it can be newer than the primary's status. If it is
+    outdated too, forgetting the node does not remove it from the newer entry.
+    """
+    table = context.view.fencing_table
+    primaries = (node for node, status in known.items() if status.slot_count or status.attached_replicas)
+    is_listed = any(node_id in table.entry(primary.shard_id).members for primary in primaries)
+    return is_listed and fencing.is_in_force(context.view)
 
 
 def is_unfenced_member(context: LayoutContext) -> bool:

@@ -57,9 +57,37 @@ def receive(context: VotersContext, sender: Node, entries: tuple[ForgottenNode, 
     """Forget the nodes that a peer's ping reports as forgotten."""
     for forgotten in entries:
         node = context.view.nodes.get(forgotten.node)
-        if node is not None and not _must_not_forget(context, node):
+        if node is None or _must_not_forget(context, node):
+            continue
+        if _is_recorded_member(context, node):
+            context.deferred_forgets[node] = context.now_ms + forgotten.ttl_seconds * 1000
+        else:
             context.log(Level.NOTICE, f"Node {node.id} was forgotten by {sender.id}, forgetting it as well")
             forget_node(context, node, forgotten.ttl_seconds)
+
+
+def apply_deferred(context: VotersContext) -> None:
+    """Apply the gossip that has waited for a node's removal from the fencing table. Runs periodically."""
+    for node, until_ms in list(context.deferred_forgets.items()):
+        remaining_s = (until_ms - context.now_ms) // 1000
+        is_known = context.view.nodes.get(node.id) is node
+        if remaining_s < 0 or not is_known or _must_not_forget(context, node):
+            del context.deferred_forgets[node]
+        elif not _is_recorded_member(context, node):
+            context.log(Level.NOTICE, f"Node {node.id} was forgotten by a peer, forgetting it as well")
+            forget_node(context, node, remaining_s + 1)
+
+
+def _is_recorded_member(context: Context, node: Node) -> bool:
+    """Whether the fencing table lists `node` as a member of a durable shard.
+
+    How it arises: a forgotten node returns and becomes a member again, while a peer still spreads its ban.
+    Why it matters: it may have the only copy of a write, and its shard would stop waiting for it.
+    The rule: gossip takes effect only once the table no longer lists the node. CLUSTER FORGET removes it from
+    the table as well, and that removal has no effect on a later membership.
+    """
+    entries = context.view.fencing_table.shards.values()
+    return any(node.id in entry.members for entry in entries) and fencing.is_in_force(context.view)
 
 
 def _must_not_forget(context: Context, node: Node) -> bool:

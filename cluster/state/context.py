@@ -182,6 +182,8 @@ class Context:
         """Our part in choosing the shard's leader. None without durable mode."""
         self.marker: Marker | None = None
         """The last durable marker from the replication stream. It stays while the mode is off."""
+        self.deferred_forgets: dict[Node, int] = {}
+        """The durable members that a peer has forgotten, each with the time at which that ban ends."""
         self.forgotten_sent_to: dict[str, set[str]] = {}
         """For each forgotten node, the IDs of the peers that we have told to forget it."""
 
