@@ -263,7 +263,9 @@ class Faults:
 
         def start_proxy() -> None:
             self._network.start_proxy(host)
-            if node in self._world.alive and node.host == host:
+            if node.host != host:
+                return  # it has restarted at an address where its peers can reach it, and elect it
+            if node in self._world.alive:
                 self._world.report_regained_proxy(node)
             is_replaced = any(
                 each.node is not node and each.lineage == lineages.of(node)
