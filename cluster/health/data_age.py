@@ -147,7 +147,17 @@ def _rule_out_restart(context: Context) -> None:
     if context.primary_link_up:
         context.emit(ReconnectToPrimary())
     else:
-        context.catch_up_offset = None  # we stay outdated, and try again at the next ping
+        context.doubted_link_ms = context.primary_link_opened_ms
+
+
+def _replace_doubted_link(context: Context) -> None:
+    """Reconnect once the doubted link has synced, and end the doubt once a newer link has."""
+    if context.doubted_link_ms is None or not context.primary_link_up:
+        return
+    if context.primary_link_opened_ms == context.doubted_link_ms:
+        context.emit(ReconnectToPrimary())
+    else:
+        context.doubted_link_ms = None
 
 
 def _may_have_restarted(context: Context, primary: Node) -> bool:
@@ -167,8 +177,9 @@ def check_caught_up(context: Context) -> None:
 
     The caller makes sure that our offset comes from the primary's replication stream.
     """
+    _replace_doubted_link(context)
     offset = context.catch_up_offset
-    if offset is not None and context.offset >= offset:
+    if offset is not None and context.offset >= offset and context.doubted_link_ms is None:
         context.may_lack_import = False
         context.catch_up_offset = None
         context.myself.is_outdated = False

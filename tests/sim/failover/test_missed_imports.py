@@ -246,3 +246,20 @@ def test_a_flapping_bus_link_does_not_restart_a_full_sync_during_a_reshard():
         cluster.run(950)
     assert len(replica.server.keyspace) == len(primary.server.keyspace)
     cluster.run_until(lambda: not replica.view.myself.is_outdated, "the replica may take over again")
+
+
+def test_a_replica_rules_out_a_restart_right_after_its_sync_and_needs_no_further_ping():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=TIMEOUT_MS)
+    primary, replica, *_ = cluster.nodes
+    cluster.ask_all(primary, [("SET", KEY, "kept"), ("CONFIG", "SET", "repl-diskless-sync-delay", 2)])
+    replica.kill()
+    repair = gray_faults.break_link(primary, replica, BUS_PORT, refuses=True)
+    replica.start()
+    cluster.run(200)
+    repair()  # so the bus links are newer than the replication link
+    cluster.run(1000)
+    gray_faults.break_link(primary, replica, BUS_PORT)
+    cluster.run_until(lambda: len(replica.server.keyspace), "the sync ends")
+    cluster.run(500)
+    primary.kill()
+    cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
