@@ -449,6 +449,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
                 ownership.reconcile_with_dataset(context, slots)
         case DatasetCopied():
             shard_data.on_copied(context, event)
+            data_age.record_full_sync(context)
         case ReplicaAhead(node, stamp):
             empty_restart.yield_to(context, node, stamp)
         case ReplicaLoading():

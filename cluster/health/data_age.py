@@ -119,6 +119,7 @@ def record_missed_import(context: Context) -> None:
             Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."
         )
     context.may_lack_import = True
+    context.missed_import_ms = context.now_ms
     context.catch_up_offset = None
     context.myself.is_outdated = True
     save(context)
@@ -148,6 +149,15 @@ def _rule_out_restart(context: Context) -> None:
         context.emit(ReconnectToPrimary())
     else:
         context.doubted_link_ms = context.primary_link_opened_ms
+
+
+def record_full_sync(context: Context) -> None:
+    """End the doubt about a link that was opened after we heard of the last import.
+
+    Whichever process took the snapshot, it has that import. A reconnect could cost another full sync.
+    """
+    if context.doubted_link_ms is not None and context.missed_import_ms <= context.doubted_link_ms:
+        context.doubted_link_ms = None
 
 
 def _replace_doubted_link(context: Context) -> None:

@@ -167,6 +167,8 @@ class Context:
         """Whether this replica may lack imported keys. nodes.conf does not say why a replica is outdated."""
         self.catch_up_offset: int | None = None
         """With `may_lack_import`: the offset at which it has those keys, once its primary has told it."""
+        self.missed_import_ms = 0
+        """When this replica last heard of an import that it lacks. 0 if that was before its start."""
         self.doubted_link_ms: int | None = None
         """When a replication link was opened that may lead to the primary's former process."""
         self.refreshed_offset = 0, 0

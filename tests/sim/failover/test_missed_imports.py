@@ -248,18 +248,25 @@ def test_a_flapping_bus_link_does_not_restart_a_full_sync_during_a_reshard():
     cluster.run_until(lambda: not replica.view.myself.is_outdated, "the replica may take over again")
 
 
-def test_a_replica_rules_out_a_restart_right_after_its_sync_and_needs_no_further_ping():
+@pytest.mark.parametrize("imports_meanwhile", [False, True])
+def test_a_restarted_replica_can_take_over_after_its_sync_without_a_further_ping(imports_meanwhile):
     cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=TIMEOUT_MS)
-    primary, replica, *_ = cluster.nodes
+    primary, replica, _, source = cluster.nodes
     cluster.ask_all(primary, [("SET", KEY, "kept"), ("CONFIG", "SET", "repl-diskless-sync-delay", 2)])
     replica.kill()
     repair = gray_faults.break_link(primary, replica, BUS_PORT, refuses=True)
     replica.start()
     cluster.run(200)
+    if imports_meanwhile:
+        cluster.ask(primary, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.id)
+        cluster.ask(primary, "CLUSTER", "SETSLOT", SLOT, "NODE", primary.id)
+    opened_ms = replica.server.replication.primary_link.opened_ms
     repair()  # so the bus links are newer than the replication link
     cluster.run(1000)
     gray_faults.break_link(primary, replica, BUS_PORT)
     cluster.run_until(lambda: len(replica.server.keyspace), "the sync ends")
     cluster.run(500)
+    has_reconnected = replica.server.replication.primary_link.opened_ms != opened_ms
+    assert has_reconnected == imports_meanwhile
     primary.kill()
     cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
