@@ -39,6 +39,13 @@ NOTICE_TIMEOUTS = 2
 """A shard that serves only until it notices the loss does not pass."""
 
 
+def _owned_or_imported_slots(node: Node) -> int:
+    slots = node.view.myself.slot_bits | node.view.importing_bits
+    for handoff in node.view.handoffs.values():
+        slots |= handoff.slots
+    return slots
+
+
 class Copies(Checker):
     """Knows how recent each node's data is, and whether the node can vouch for it."""
 
@@ -46,6 +53,8 @@ class Copies(Checker):
         super().__init__(world)
         self.in_sync_ms: dict[Node, float] = {}
         """For a replica, a time at which its primary had nothing that it lacks now."""
+        self.streamed_slots: dict[Node, int] = {}
+        """For a replica, the slots that its primary owned or was importing when their link was last up."""
         self.failed_ms: dict[Node, int] = {}
         self._complete: dict[Node, str] = {}
         """The shard for which each node is complete. A spare is so only for its own, empty one."""
@@ -60,7 +69,10 @@ class Copies(Checker):
 
     def review(self) -> None:
         for node in self.world.alive:
-            if (source := self.world.source_of(node)) and is_in_sync(node, source):
+            if (source := self.world.source_of(node)) is None:
+                continue
+            self.streamed_slots[node] = _owned_or_imported_slots(source)
+            if is_in_sync(node, source):
                 self.in_sync_ms[node] = self.world.scheduler.now
                 self._shard_ids[node] = node.view.myself.shard_id
 
@@ -230,6 +242,7 @@ class Availability:
             and world.lineages.of(node) == world.lineages.of(owner)
             and self._copies.in_sync_ms.get(node, -inf) > oldest_ms
             and not owner.view.myself.slot_bits & ~node.view.myself.shard_primary.slot_bits
+            and not owner.view.myself.slot_bits & ~self._copies.streamed_slots[node]
             for node in nodes
         )
 
