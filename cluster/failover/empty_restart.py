@@ -119,9 +119,11 @@ def _continue_feigning(context: FailoverContext) -> None:
     # A replica that has only answered a probe does not know our address, so it cannot get our vote.
     heard_ms = max((node.data_received_ms for node in holders if node.inbound_link), default=0)
     is_overdue = context.now_ms >= context.feigned_failure.since_ms + _grace_ms(context)
+    # No replica runs for election once other shards have all our slots.
+    expects_takeover = context.myself.owns_slots and context.now_ms < heard_ms + _grace_ms(context)
     if have_all_reported and not holders:
         _stop_feigning(context)
-    elif is_overdue and context.now_ms >= heard_ms + _grace_ms(context):
+    elif is_overdue and not expects_takeover:
         _stop_feigning(context)
         context.view.refuses_psync = True
         context.awaits_majority = True
