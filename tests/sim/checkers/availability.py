@@ -6,8 +6,8 @@ the members and the term. A shard can serve safely if a majority of the voters w
 
 - In the default mode, a working node has its data. That is its primary, unless it restarted empty. Or it is a
   replica that was in sync within the validity limit before the primary failed, and has kept that data in
-  memory, in its AOF or in the snapshot of a shutdown. It must know of all its primary's slots. If all its
-  nodes work, whatever they have is its data.
+  memory, in its AOF or in the snapshot of a shutdown. It must know of all its primary's slots, and have
+  been connected during or after their import. If all its nodes work, whatever they have is its data.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -78,6 +78,8 @@ class Copies(Checker):
 
     def stepped(self, step: Step) -> None:
         """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
+        if source := self.world.source_of(step.node):
+            self.streamed_slots[step.node] = _owned_or_imported_slots(source)
         if self._shard_ids.get(step.node) != step.node.view.myself.shard_id:
             self.in_sync_ms.pop(step.node, None)
         if self._complete.get(step.node) != step.node.view.myself.shard_id:
