@@ -9,6 +9,7 @@ nothing forks here: the node does that work in its turns.
 from __future__ import annotations
 
 from itertools import count
+from weakref import WeakKeyDictionary
 
 from shoal.cluster.effects import Level
 from shoal.node.persistence.rdb_writer import has_expiring_fields
@@ -35,6 +36,10 @@ class FullSyncSender:
     ) -> None:
         self._context, self._stream, self._rdb, self._aof = context, stream, rdb, aof
         self._transfer_of: dict[Replica, DisklessTransfer | DiskTransfer] = {}
+        self._claims: WeakKeyDictionary[DisklessTransfer | DiskTransfer, tuple[int, int]] = (
+            WeakKeyDictionary()
+        )
+        """This node's config epoch and slots when each snapshot began."""
 
         self.diskless: list[DisklessTransfer] = []
         self._diskless_queues: dict[SnapshotOptions, list[Replica]] = {}
@@ -132,7 +137,7 @@ class FullSyncSender:
             self._needs_padding(replica),
         )
         for transfer in self.diskless:
-            if transfer.can_be_joined and transfer.options == options:
+            if transfer.can_be_joined and transfer.options == options and self._has_all_imports(transfer):
                 self._notice("Waiting for end of BGSAVE for SYNC")
                 self._join(transfer, replica)
                 return
@@ -195,7 +200,7 @@ class FullSyncSender:
     # --- from disk: the runtime's `DiskSyncIo` calls the public methods ------------------------------
 
     def _request_from_disk(self, replica: Replica) -> None:
-        if self._saving is not None and self._saving.accepts(replica):
+        if self._saving is not None and self._saving.accepts(replica) and self._has_all_imports(self._saving):
             self._notice("Waiting for end of BGSAVE for SYNC")
             self._join(self._saving, replica)
             return
@@ -261,7 +266,23 @@ class FullSyncSender:
     def is_in_transfer(self, replica: Replica) -> bool:
         return replica in self._transfer_of
 
+    @property
+    def _claim(self) -> tuple[int, int]:
+        """This node's config epoch and slots. An import changes at least one of them."""
+        if self._context.cluster is None:
+            return 0, 0
+        me = self._context.cluster.view.myself
+        return me.config_epoch, me.slot_bits
+
+    def _has_all_imports(self, transfer: DisklessTransfer | DiskTransfer) -> bool:
+        """Whether no slot has arrived since the snapshot began.
+
+        A replica relies on its snapshot for the imports that preceded its request (see data_age.py).
+        """
+        return self._claims.get(transfer) == self._claim
+
     def _join(self, transfer: DisklessTransfer | DiskTransfer, replica: Replica) -> None:
+        self._claims.setdefault(transfer, self._claim)
         transfer.replicas.append(replica)
         self._transfer_of[replica] = transfer
         if replica.speaks_psync:

@@ -270,3 +270,24 @@ def test_a_restarted_replica_can_take_over_after_its_sync_without_a_further_ping
     assert has_reconnected == imports_meanwhile
     primary.kill()
     cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
+
+
+@pytest.mark.parametrize("has_imported", [False, True])
+def test_a_replica_shares_no_snapshot_that_began_before_an_import(has_imported):
+    cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=TIMEOUT_MS, repl_diskless_sync=False)
+    primary, early, late, _, source = cluster.nodes
+    early.kill()
+    late.kill()
+    cluster.ask_all(primary, [("SET", f"{KEY}{number}", "x" * 100) for number in range(100)])
+    cluster.ask(primary, "CONFIG", "SET", "rdb-key-save-delay", 50_000)
+    for replica in (early, late):
+        replica.storage.erase(keep=[replica.nodes_conf.NAME])
+    early.start()
+    cluster.run(300)
+    if has_imported:
+        cluster.ask(primary, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.id)
+        cluster.ask(primary, "CLUSTER", "SETSLOT", SLOT, "NODE", primary.id)
+    snapshots = primary.server.statistics.snapshots_begun
+    late.start()
+    cluster.run_until(lambda: len(late.server.keyspace) == 100, "the late replica has synced")
+    assert primary.server.statistics.snapshots_begun == snapshots + has_imported
