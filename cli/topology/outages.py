@@ -80,11 +80,18 @@ def _needs_restarting_replica(primary: LiveNode, states: InfoByNode, restarting:
 
 
 async def wait_for_service(cluster: Cluster, seconds: float) -> InfoByNode:
-    """Reload the cluster until it has no outage, or the time is up. Return the last states."""
+    """Reload the cluster until it has no outage, or the time is up. Return the last states.
+
+    The end of an outage must show in two polls in a row. A restarted primary may exit at its first write.
+    """
     deadline = trio.current_time() + seconds
+    had_outage = False
     while True:
         states = await cluster.read_despite_exits(lambda: read_states(cluster))
-        if not find_outages(cluster.view, states) or trio.current_time() >= deadline:
+        has_outage = bool(find_outages(cluster.view, states))
+        is_stable = not (has_outage or had_outage)
+        if is_stable or (has_outage and trio.current_time() >= deadline):
             return states
+        had_outage = has_outage
         await trio.sleep(_POLL_SECONDS)
         await cluster.load()

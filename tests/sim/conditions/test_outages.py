@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cli.errors import CliError
+from shoal.cli.topology import outages
 from shoal.cluster.settings import Layout
 from shoal.node.server.conditions import reporting
 from tests.sim.conditions.asking import explain, run_remedy, why
@@ -119,6 +120,21 @@ def test_only_a_lasting_pause_fails_the_check():
     for pause_ms, status in ((1000, 0), (60_000, 1)):
         cluster.ask(node, "CLIENT", "PAUSE", pause_ms, "WRITE")
         assert run_tool(cluster, "check")[0] == status
+
+
+def test_the_check_fails_if_an_outage_resumes_right_after_a_good_poll(monkeypatch):
+    cluster, node = start(0, ())
+    read_states = outages.read_states
+
+    async def read_and_pause_again(tool):
+        states = await read_states(tool)
+        if not outages.find_outages(tool.view, states):
+            await tool.connection(node.id).call("CLIENT", "PAUSE", 60_000, "WRITE")
+        return states
+
+    monkeypatch.setattr(outages, "read_states", read_and_pause_again)
+    cluster.ask(node, "CLIENT", "PAUSE", 1000, "WRITE")
+    assert run_tool(cluster, "check")[0] == 1
 
 
 @pytest.mark.parametrize(("replicas", "status"), [(1, 1), (2, 0)])
