@@ -102,7 +102,7 @@ def receive_header(sender: Node, header: Header) -> None:
 def record_sync(context: Context) -> None:
     """Reset this replica's time out of sync, because the primary link has carried data."""
     context.myself.missed_ms = 0
-    if not context.may_lack_import:
+    if not context.missed_import.may_lack_keys:
         context.myself.is_outdated = False
 
 
@@ -118,16 +118,18 @@ def record_missed_import(context: Context) -> None:
         context.log(
             Level.NOTICE, "This replica has missed an import of slots, and is outdated until it syncs."
         )
-    context.may_lack_import = True
-    context.missed_import_ms = context.now_ms
-    context.catch_up_offset = None
+    missed = context.missed_import
+    missed.may_lack_keys = True
+    missed.heard_ms = context.now_ms
+    missed.catch_up_offset = None
     context.myself.is_outdated = True
     save(context)
 
 
 def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> None:
     """After a missed import, take the offset that this replica must reach from its primary's next ping."""
-    if not context.may_lack_import or sender is not context.myself.primary:
+    missed = context.missed_import
+    if not missed.may_lack_keys or sender is not context.myself.primary:
         return
     omitted = sender.slot_bits & ~context.view.unclaimed_bits & ~bitmap_to_bits(header.slots)
     if header.replica_of is not None or omitted:
@@ -135,8 +137,8 @@ def learn_catch_up_offset(context: Context, sender: Node, header: Header) -> Non
     offset = header.replication_offset
     # Offsets start again if the primary has restarted, so those of its former process must not count.
     may_have_restarted = _may_have_restarted(context, sender)
-    if context.catch_up_offset is None or offset < context.catch_up_offset:
-        context.catch_up_offset = offset
+    if missed.catch_up_offset is None or offset < missed.catch_up_offset:
+        missed.catch_up_offset = offset
         if may_have_restarted and not context.is_durable:
             _rule_out_restart(context)
     if context.is_in_sync and context.offset >= offset and not may_have_restarted:
@@ -148,7 +150,7 @@ def _rule_out_restart(context: Context) -> None:
     if context.primary_link_up:
         context.emit(ReconnectToPrimary())
     else:
-        context.doubted_link_ms = context.primary_link_opened_ms
+        context.missed_import.doubted_link_ms = context.primary_link_opened_ms
 
 
 def record_full_sync(context: Context) -> None:
@@ -156,18 +158,20 @@ def record_full_sync(context: Context) -> None:
 
     Whichever process took the snapshot, it has that import. A reconnect could cost another full sync.
     """
-    if context.doubted_link_ms is not None and context.missed_import_ms <= context.doubted_link_ms:
-        context.doubted_link_ms = None
+    missed = context.missed_import
+    if missed.doubted_link_ms is not None and missed.heard_ms <= missed.doubted_link_ms:
+        missed.doubted_link_ms = None
 
 
 def _replace_doubted_link(context: Context) -> None:
     """Reconnect once the doubted link has synced, and end the doubt once a newer link has."""
-    if context.doubted_link_ms is None or not context.primary_link_up:
+    missed = context.missed_import
+    if missed.doubted_link_ms is None or not context.primary_link_up:
         return
-    if context.primary_link_opened_ms == context.doubted_link_ms:
+    if context.primary_link_opened_ms == missed.doubted_link_ms:
         context.emit(ReconnectToPrimary())
     else:
-        context.doubted_link_ms = None
+        missed.doubted_link_ms = None
 
 
 def _may_have_restarted(context: Context, primary: Node) -> bool:
@@ -188,10 +192,11 @@ def check_caught_up(context: Context) -> None:
     The caller makes sure that our offset comes from the primary's replication stream.
     """
     _replace_doubted_link(context)
-    offset = context.catch_up_offset
-    if offset is not None and context.offset >= offset and context.doubted_link_ms is None:
-        context.may_lack_import = False
-        context.catch_up_offset = None
+    missed = context.missed_import
+    offset = missed.catch_up_offset
+    if offset is not None and context.offset >= offset and missed.doubted_link_ms is None:
+        missed.may_lack_keys = False
+        missed.catch_up_offset = None
         context.myself.is_outdated = False
         save(context)
 

@@ -53,8 +53,8 @@ def become_primary(context: Context) -> None:
     context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None
-    context.may_lack_import = False
-    context.catch_up_offset = None
+    context.missed_import.may_lack_keys = False
+    context.missed_import.catch_up_offset = None
     context.emit(BecomePrimary())
     context.changed(announce=True)
     context.persist(fsync=True)

@@ -121,6 +121,20 @@ class ManualFailover:
 
 
 @dataclass(slots=True)
+class MissedImport:
+    """A replica's catch-up after its shard got slots that its replication stream has not brought."""
+
+    may_lack_keys: bool
+    """Whether this replica may still lack imported keys."""
+    catch_up_offset: int | None = None
+    """With `may_lack_keys`: the offset at which it has those keys, once its primary has told it."""
+    heard_ms: int = 0
+    """When this replica last heard of an import that it lacks. 0 if that was before its start."""
+    doubted_link_ms: int | None = None
+    """When a replication link was opened that may lead to the primary's former process."""
+
+
+@dataclass(slots=True)
 class Announcement:
     """What this node has to tell all others before their next routine ping (see pings.py)."""
 
@@ -163,14 +177,8 @@ class Context:
         """When the primary link last carried data. None if this node has not synced as a replica."""
         self.has_current_files = True
         """Whether a restart would bring back the dataset."""
-        self.may_lack_import = view.myself.is_replica and view.myself.is_outdated
-        """Whether this replica may lack imported keys. nodes.conf does not say why a replica is outdated."""
-        self.catch_up_offset: int | None = None
-        """With `may_lack_import`: the offset at which it has those keys, once its primary has told it."""
-        self.missed_import_ms = 0
-        """When this replica last heard of an import that it lacks. 0 if that was before its start."""
-        self.doubted_link_ms: int | None = None
-        """When a replication link was opened that may lead to the primary's former process."""
+        # nodes.conf does not say why a replica is outdated, so the reason may be an import.
+        self.missed_import = MissedImport(may_lack_keys=view.myself.is_replica and view.myself.is_outdated)
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
 

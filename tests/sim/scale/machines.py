@@ -87,7 +87,8 @@ class Machines:
                 age_ms = self.rng.randrange(settings.node_timeout_ms // 10)
                 node.pong_received_ms = node.data_received_ms = START_MS - age_ms
         host.machine._context.last_link = len(members)
-        host.machine._context.may_lack_import = False  # as after the first ping on each of those links
+        # As after the first ping on each of those links.
+        host.machine._context.missed_import.may_lack_keys = False
         progress = ReplicationProgress(OFFSET, myself.primary is not None, START_MS)
         self.scheduler.after(self.rng.randrange(1000), partial(self._receive, host, progress))
         return host
