@@ -11,6 +11,7 @@ from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.durability import needed_replicas
+from shoal.cli.topology.info import read_info
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import bytes_to_move
 from shoal.cluster.plans import Move
@@ -36,11 +37,7 @@ async def require_durable_replicas(
     """
     view = cluster.view
     for target in sorted({move.target for move in moves}):
-        try:
-            reply = await cluster.connection(target).call("INFO", "replication")
-        except ReplyError:
-            continue  # the user may lack the permission
-        state = parse_info(expect_text(reply))
+        state = await read_info(cluster.connection(target), "replication")
         needed = needed_replicas(state)
         has_enough_links = f"slave{needed - 1}" in state  # its replicas may be unreachable only for us
         if len(view.replicas_of(target)) < needed and not has_enough_links:
