@@ -131,8 +131,6 @@ class DurableMode:
         """
         if self._cluster.view.saved_position is None and not self._cluster.save_error:
             self._replication.markers.may_have_saved_position = False
-            if (link := self._replication.primary_link) is not None and link.is_connected:
-                link.acknowledge()
 
     def stop(self) -> None:
         """Before an exit, put the last marker into nodes.conf, so that a restart can check its files."""
@@ -159,7 +157,7 @@ class DurableMode:
     def _advance(self) -> bool:
         """Send a due marker, and review members and gates. Return whether there may be new effects.
 
-        A replica only reconnects if it has promised a new term, because its primary may not lead that.
+        A replica instead reconnects if it has promised a new term, and sends a confirmation that it withheld.
         """
         context = self._context
         if not self._cluster.machine.is_durable:
@@ -169,8 +167,9 @@ class DurableMode:
         state = self.state
         if confirmations is None:
             self._replication.markers.is_promise_saved = not self._cluster.save_error
-            if self._replication.primary_link is not None:
-                self._replication.primary_link.keep_promise()
+            if (link := self._replication.primary_link) is not None:
+                link.keep_promise()
+                link.resume_confirming()
             return bool(context.effects)
         last = self._stream.marker
         gates = context.gates

@@ -121,6 +121,8 @@ class PrimaryLink:
         """Whether the last working connection ended with input that was held back."""
         self._next_ack_ms = 0
         self._last_ack: ServerEffect | None = None
+        self._is_confirming = False
+        """Whether the primary has our confirmation of each marker so far. See `resume_confirming`."""
         self._retries_after_script = False
 
     @property
@@ -475,12 +477,24 @@ class PrimaryLink:
         """See `MarkerLog.acknowledgment`."""
         return () if self._term is None else self._markers.acknowledgment(self._term)
 
+    def resume_confirming(self) -> None:
+        """Send a withheld confirmation as soon as it is allowed, because clients of the primary wait for it.
+
+        A replica withholds it while nodes.conf is unsaved, or until it has a new AOF after a full sync.
+        """
+        if not (self.is_connected and self.confirmation()):
+            self._is_confirming = False
+        elif not self._is_confirming:
+            self.acknowledge()
+
     def acknowledge(self) -> None:
         """Send REPLCONF ACK. This happens every second, and on GETACK."""
         self._next_ack_ms = self._context.keyspace.steady_ms + ACK_PERIOD_MS
         aof = self._aof
         fsynced = (b"FACK", b"%d" % aof.synced_offset) if aof.is_whole else ()
-        marker, effects = self.confirmation(), self._context.effects
+        marker = self.confirmation()
+        self._is_confirming = bool(marker)
+        effects = self._context.effects
         if effects and effects[-1] is self._last_ack:  # one read may bring several requests
             effects.pop()
         self._send(encode_command((b"REPLCONF", b"ACK", b"%d" % self.offset, *fsynced, *marker)))

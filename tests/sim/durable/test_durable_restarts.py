@@ -255,6 +255,32 @@ def test_a_full_sync_that_writes_wait_for_is_not_delayed():
     assert send(cluster, ahead, ("SET", KEY, "x")).replies == ["OK"]
 
 
+def test_after_a_full_sync_a_replica_confirms_in_the_first_tick_with_a_new_aof():
+    cluster, primary, replica = durable_cluster(1, repl_diskless_sync_delay=0, **ALWAYS)
+    aof = replica.server.aof
+    cut_replication(cluster, primary, replica)
+    writer = send(cluster, primary, ("SET", KEY, "x"))
+    replica.server.replication.primary_link.force_full_sync("the test asks for it")
+    cluster.run(100)
+    cluster.network.heal()
+    cluster.run_until(lambda: not aof.is_whole, "the snapshot is loaded", every_ms=1)
+    cluster.run_until(lambda: aof.is_whole, "the AOF is rewritten", every_ms=1)
+    assert writer.replies == []
+    cluster.run(150)
+    assert writer.replies == ["OK"]
+
+
+def test_a_replica_confirms_as_soon_as_it_can_save_nodes_conf_again():
+    cluster, primary, replica = durable_cluster(1)
+    replica.nodes_conf.error = OSError("Input/output error")
+    cluster.ask_all(replica, [("CLUSTER", "SAVECONFIG")])
+    writer = send(cluster, primary, ("SET", KEY, "x"))
+    assert writer.replies == []
+    replica.nodes_conf.error = None
+    send(cluster, replica, ("CLUSTER", "SAVECONFIG"))
+    assert writer.replies == ["OK"]
+
+
 # --- TAKEOVER ------------------------------------------------------------------------------------------
 
 
