@@ -109,7 +109,7 @@ class ReplicaLink(NamedTuple):
     is_online: bool
     """Whether the sync is complete."""
     is_caught_up: bool
-    """Whether the replica has acknowledged the whole replication stream."""
+    """Whether the replica has acknowledged the whole replication stream, and repeats that each second."""
 
 
 @dataclass(slots=True)

@@ -278,7 +278,8 @@ class ClusterMode:
 
     def _report_replicas(self) -> None:
         """Tell the machine how each replication link progresses, so that it can detect a stalled one."""
-        event = observe_replicas(self.view.myself, self._replication.stream, self._context.gates)
+        now_ms = self._context.keyspace.steady_ms
+        event = observe_replicas(self.view.myself, self._replication.stream, self._context.gates, now_ms)
         self._context.effects += self._step(event)
 
     def _report_health(self) -> None:

@@ -104,10 +104,20 @@ def without_replicas(server: ServerParts) -> HealthChanged:
     assert server.cluster is not None
     machine = server.cluster.machine
     running = sum(node.is_working and not machine.is_broken(node) for node in machine.view.myself.replicas)
-    is_alone = server.gates.cannot_confirm and _has_no_linked_replica(server)
+    is_alone = _cannot_confirm(server) and _has_no_linked_replica(server)
     if is_alone and running > server.cluster.settings.durable_replicas:
         return _cut_off(server, "no replica can link to it")
     return HEALTHY
+
+
+def _cannot_confirm(server: ServerParts) -> bool:
+    """Whether durable writes get no confirmation, or would get none.
+
+    A blocked client port keeps out the clients too, so there may be no write that waits.
+    """
+    now_ms = server.context.keyspace.steady_ms
+    are_all_silent = all(replica.is_silent(now_ms) for replica in server.replication.stream.attached)
+    return server.gates.cannot_confirm or (server.gates.is_durable and are_all_silent)
 
 
 def _cut_off(server: ServerParts, why: str) -> HealthChanged:

@@ -80,7 +80,7 @@ CONDITIONS = (
 
     Condition(
         "stalled-replica", Stops.BACKGROUND, messages.stalled_replicas, _FIX_REPLICAS,
-        when=lambda g: g.is_primary, nodes=subjects.stalled_replicas),
+        when=lambda g: g.is_primary, health=health.without_replicas, nodes=subjects.stalled_replicas),
 
     # These leave a primary ready. Its pops wait, and a load balancer would close their connections.
     Condition("no-term", Stops.SOME, messages.no_term, _START_SHARD, nodes=subjects.awaited_members),

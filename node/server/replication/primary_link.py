@@ -46,6 +46,7 @@ from shoal.node.server.state.effects import (
 from shoal.node.server.state.link_login import LinkLogin
 from shoal.node.server.state.link_proof import LinkProof, is_expelled
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.replica import ACK_PERIOD_MS
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if TYPE_CHECKING:
@@ -55,7 +56,6 @@ FIRST_RETRY_MS = 50
 MAX_RETRY_MS = 1000
 MAX_FULL_SYNC_RETRY_MS = 60_000
 """The longest back-off between forced full syncs, which are expensive for the primary."""
-ACK_PERIOD_MS = 1000
 
 _TIMED_OUT = {
     LinkState.SYNC: (

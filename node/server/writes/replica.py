@@ -12,6 +12,7 @@ from shoal.node.server.state.session import Session
 MAX_UNSENT_SNAPSHOT_BYTES = 256 * 1024
 """A snapshot or catch-up pauses while the replica's output buffer holds this much."""
 
+ACK_PERIOD_MS = 1000
 KEEP_ALIVE_MS = 1000
 
 _VALKEY_8 = (8, 0, 1)
@@ -95,6 +96,10 @@ class Replica:
         snapshot that may still be loading.
         """
         return self.acked_offset >= offset and self.has_acknowledged and self.is_online
+
+    def is_silent(self, steady_ms: int) -> bool:
+        """Whether its periodic acknowledgment is overdue. Without writes, only that shows a dead link."""
+        return steady_ms - self.last_seen_ms > ACK_PERIOD_MS
 
     @property
     def reported_state(self) -> str:

@@ -134,6 +134,32 @@ def test_a_durable_primary_that_accepts_no_connections_is_replaced():
     writers.check(is_durable=True)
 
 
+@pytest.mark.parametrize("layout", ["3 1", "3 2"])
+def test_a_durable_primary_that_no_client_reaches_either_is_replaced(layout):
+    fleet, primary, _ = start(layout, repl_ping_replica_period=10)
+    fleet.ask(primary, "SET", KEY, "value")
+    close_client_port(fleet, primary)
+    fleet.run(3 * TIMEOUT_MS)
+    assert not primary.server.is_primary
+    assert accepts_writes(fleet)
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "value"
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+def test_a_silent_replica_of_an_idle_primary_is_replaced_while_reads_go_on(durable):
+    fleet, primary, replica = start(durable=durable, repl_ping_replica_period=50)
+    (spare,) = spares(fleet)
+    fleet.ask(primary, "SET", KEY, "value")
+    fleet.run(2 * TIMEOUT_MS)
+    gray_faults.break_link(primary, replica, PORT)
+    fleet.run(TIMEOUT_MS)
+    assert fleet.ask(primary, "GET", KEY) == "value"
+    fleet.run(TIMEOUT_MS)
+    assert spare.view.myself.shard_id == primary.view.myself.shard_id
+    fleet.run(3 * TIMEOUT_MS)
+    assert fleet.ask(primary, "SET", KEY, "new") == "OK"
+
+
 def test_a_spare_that_cannot_reach_the_primary_does_not_block_another():
     fleet, primary, replica = start("3 1", 2)
     gray_faults.break_link(primary, min(spares(fleet), key=lambda node: node.id))
