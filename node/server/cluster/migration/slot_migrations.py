@@ -97,9 +97,9 @@ class SlotMigrations:
     def _discard_unsaved_imports(self) -> None:
         """At startup without an AOF, discard the imports that were granted but not yet claimed.
 
-        Only an AOF is sure to have their keys.
+        Only an AOF is sure to have their keys. A primary that starts empty may have lost its AOF.
         """
-        if not self._context.config.appendonly:
+        if not self._context.config.appendonly or not len(self._context.keyspace):
             for handoff in list(self.journal.handoffs.values()):
                 if handoff.stage is Stage.ACCEPTED and handoff.slots & paused_slots(self._view):
                     self.journal.write(replace(handoff, stage=Stage.DISCARDING))
