@@ -26,7 +26,10 @@ _RAISE_MAXMEMORY = "Raise maxmemory on the target, or set the former layout. It 
 _RETRY_SECONDS = 65
 """A source retries a migration within this time, if the layout still needs it."""
 _STATES = {
-    "changing": ("The cluster is on its way to cluster-layout {}.", "Nothing. It goes on by itself."),
+    "changing": (
+        "The cluster is on its way to cluster-layout {}.",
+        "Nothing, unless another problem blocks that step. It goes on by itself.",
+    ),
     "waiting": (
         "The cluster cannot reach cluster-layout {} yet.",
         "If this lasts, correct what it waits for. It then goes on by itself.",

@@ -121,7 +121,24 @@ def wrong_addresses(poll: ClusterPoll) -> Iterator[Finding]:
                 f"Correct its {prefix}-announce-ip and {prefix}-announce-port. If they are right, check "
                 "bind, the port mapping and the firewall. The node is not down, so its keys need no repair.",
                 [member.id],
+                last_resort=_replace_unreachable_primary(poll, member),
             )
+
+
+def _replace_unreachable_primary(poll: ClusterPoll, primary: Member) -> LastResort | None:
+    """Return the forced failover of a running primary, if a replica cannot connect to it either.
+
+    Otherwise the address may be wrong only from here.
+    """
+    successor = best_replica(poll, primary)
+    if successor is None or primary.report is not None or not (poll.is_cluster and primary.slots):
+        return None
+    if not any(each.report and each.report.is_link_down for each in poll.replicas_of(primary)):
+        return None
+    return LastResort(
+        f"Only if you cannot correct that, promote {successor}. This loses the writes that it has missed",
+        shell_command("failover", poll.topology.seed, successor, "--force"),
+    )
 
 
 def unreadable_nodes(poll: ClusterPoll) -> Iterator[Finding]:
@@ -206,6 +223,7 @@ def broken_bus_links(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the running nodes that do not answer their peers' pings.
 
     The node that most peers miss comes first. Its finding also covers the links in the other direction.
+    If one node misses all of its peers while they reach it, that node is reported instead of them.
     """
     missed_by = {
         member: [
@@ -213,12 +231,32 @@ def broken_bus_links(poll: ClusterPoll) -> Iterator[Finding]:
         ]
         for member in poll.live
     }
+    for member in poll.live:
+        missed = [peer for peer, witnesses in missed_by.items() if witnesses == [member]]
+        misses_all_peers = len(missed) == len(missed_by) - 1
+        if misses_all_peers and len(missed) > 1 and not missed_by[member]:
+            yield _cannot_dial(poll, member, missed)
+            return
     reported: list[Member] = []
     for member in sorted(missed_by, key=lambda each: -len(missed_by[each])):
         peers = [peer for peer in missed_by[member] if not (peer in reported and member in missed_by[peer])]
         if peers and not has_wrong_address(poll, member):
             reported.append(member)
             yield _broken_bus(poll, member, peers)
+
+
+def _cannot_dial(poll: ClusterPoll, member: Member, peers: list[Member]) -> Finding:
+    """Report a node whose own connections fail. A wrong secret would fail in both directions."""
+    errors = poll.live[member].recent_events(Kind.BUS, peers[0].id)
+    return Finding(
+        "bus-tls" if any(Tag.TLS in note.tags for note in errors) else "bus-blocked",
+        f"{member} cannot connect to the bus port of any other node.",
+        [f"{listing(peers)} answer all pings but its own", *(note.text for note in errors)],
+        "Allow its outgoing TCP connections. If they are allowed, check its bind-source-addr and its TLS "
+        "certificates.",
+        [each.id for each in (member, *peers)],
+        can_stop_cluster=bool(member.slots),
+    )
 
 
 def _broken_bus(poll: ClusterPoll, member: Member, peers: list[Member]) -> Finding:

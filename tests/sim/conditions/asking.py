@@ -21,14 +21,14 @@ def why(cluster, node, **options):
     return {each["cause"]: each for each in reversed(document["findings"] + document["cautions"])}
 
 
-def run_remedy(cluster, node):
+def run_remedy(cluster, node, **options):
     """Run the one command that `shoal why` prints, and return its exit status."""
-    document = explain(cluster, node)
+    document = explain(cluster, node, **options)
     nodes = {"{}:{}".format(*each.address): each for each in cluster.alive}
     match shlex.split(document["command"]):
         case ["shoal", "cli", "-h", host, "-p", port, *words]:
             cluster.ask(nodes[f"{host}:{port}"], *words)
             return 0
         case ["shoal", command, seed, *arguments]:
-            return run_tool(cluster, command, *arguments, first=nodes[seed])[0]
+            return run_tool(cluster, command, *arguments, first=nodes[seed], **options)[0]
     raise AssertionError(f"no command for {document['findings']}")

@@ -9,13 +9,13 @@ from shoal.node.server.conditions import reporting
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
-from tests.sim.conditions.asking import why
+from tests.sim.conditions.asking import explain, run_remedy, why
 from tests.sim.conditions.clusters import filled, replicas, restart_cut_off, sharing
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import logged, start
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.nodes.node import PORT
+from tests.sim.nodes.node import BUS_PORT, PORT
 from tests.sim.nodes.tool import run_tool
 
 GIVE_UP = "--fix-with-unreachable-primaries"
@@ -130,3 +130,24 @@ def test_a_migration_that_keeps_failing_is_a_problem(link):
     fleet.network.stop_refusing(paths)
     fleet.network.heal()
     assert "failing-migration" not in why(fleet.settle(), first)
+
+
+def test_a_node_that_cannot_dial_is_reported_instead_of_its_healthy_peers():
+    fleet = filled(Layout(3, 0))
+    node, *peers = fleet.nodes
+    fleet.network.refuse({(node.host, peer.host, BUS_PORT) for peer in peers})
+    fleet.run(10_000)
+    (finding,) = [each for each in explain(fleet, peers[0])["findings"] if each["cause"] == "bus-blocked"]
+    assert finding["summary"].startswith(f"{node.host}:{PORT} cannot connect")
+
+
+def test_a_blocked_client_port_has_a_last_resort_only_if_it_keeps_out_a_replica_too():
+    fleet = filled(Layout(3, 1))
+    primary = fleet.owner_of(0)
+    seed = fleet.owner_of(16383)
+    reachable = {node.address: node.address for node in (seed, *fleet.nodes) if node is not primary}
+    assert not explain(fleet, seed, published=reachable)["command"]
+    fleet.network.refuse({(node.host, primary.host, PORT) for node in fleet.nodes})
+    fleet.run(3000)
+    assert run_remedy(fleet, seed, published=reachable) == 0
+    assert fleet.owner_of(0) is not primary
