@@ -94,6 +94,17 @@ def unsaved(server: ServerParts) -> HealthChanged:
     return HealthChanged(Health.UNSAVED, why)
 
 
+def overdue_handoff(server: ServerParts) -> HealthChanged:
+    """Rate a node whose migration has paused slots for too long.
+
+    Only the target can tell whether it took them. A source that gets no answer hands over, because its
+    replica may reach the target. That successor has sent no grant, so it stays even if it fares no better.
+    """
+    if server.gates.has_unanswered_grant:
+        return _cut_off(server, "the target of its migration does not answer")
+    return HEALTHY
+
+
 def catching_up(server: ServerParts) -> HealthChanged:
     """Rate a node that serves no keys until it has fetched the cluster's users, functions and directives."""
     return _cut_off(server, "it cannot catch up with the shared state")

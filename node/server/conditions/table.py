@@ -109,7 +109,7 @@ CONDITIONS = (
         when=lambda g: g.pause.failover_until_ms),
     (HANDOFF := Condition(
         "handoff", Stops.SOME, messages.overdue_handoff, "Start or reconnect the nodes of both shards.",
-        when=lambda g: g.paused_slots)),
+        when=lambda g: g.paused_slots, health=health.overdue_handoff)),
     Condition(
         "not-sharing", Stops.BACKGROUND, messages.not_sharing,
         f"{messages.PEER_LOGIN} Then repeat the change.",

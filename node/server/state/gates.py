@@ -100,6 +100,8 @@ class Gates:
     """The slot set that a migration is handing off, to or from this node."""
     handoff_deadline_ms = 0
     """When commands stop waiting for `paused_slots`, and get an error instead."""
+    has_unanswered_grant = False
+    """Whether some of `paused_slots` wait to hear from a target that is not marked FAIL."""
 
     is_durable = False
     durability_problem = ""

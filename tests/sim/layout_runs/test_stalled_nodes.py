@@ -6,6 +6,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_state import Stage
+from shoal.node.server.cluster.migration.job import State
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import KEY, replica_of, spares
 from tests.sim.layout_runs.writers import Writers
@@ -183,6 +184,50 @@ def test_a_target_whose_disk_hangs_in_its_first_handoff_is_replaced(stage):
     repair()
     fleet.settle()
     writers.check(is_durable=True)
+
+
+def send_grant(durable):
+    """Start to migrate the slot of KEY, and stop while the source's grant is in transit."""
+    fleet, source, replica = start("3 1", durable=durable)
+    target = fleet.owner_of(SLOT_COUNT - 1)
+    slot = fleet.ask(source, "CLUSTER", "KEYSLOT", KEY)
+    fleet.ask(source, "SET", KEY, "value")
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+    (job,) = source.server.slot_migrations.running
+    fleet.run_until(lambda: job.state is State.GRANTED, "the grant is sent", every_ms=1)
+    assert slots_in_stages(target.view, Stage.ARRIVING)
+    return fleet, source, replica, target
+
+
+@pytest.mark.parametrize("durable", [1, 0])
+@pytest.mark.parametrize("port", [None, PORT])
+def test_a_source_whose_grant_is_lost_lets_its_replica_end_the_handoff(port, durable):
+    fleet, source, replica, target = send_grant(durable)
+    repair = gray_faults.break_link(source, target, port)
+    fleet.run(3 * TIMEOUT_MS)
+    assert fleet.ask(replica, "GETSET", KEY, "new") == "value"
+    repair()  # which delivers the grant after all
+    fleet.settle()
+    assert fleet.ask(replica, "GET", KEY) == "new"
+    assert not fleet.steps()
+
+
+def test_a_successor_that_cannot_reach_the_target_either_stays():
+    fleet, source, replica, target = send_grant(durable=0)
+    fleet.network.cut([source.host, replica.host], [target.host], PORT)
+    fleet.run(3 * TIMEOUT_MS)
+    epoch = replica.view.current_epoch
+    fleet.run(5 * TIMEOUT_MS)
+    assert replica.server.is_primary
+    assert replica.view.current_epoch == epoch
+
+
+def test_a_source_stays_if_the_target_has_failed():
+    fleet, source, _, target = send_grant(durable=0)
+    replica_of(fleet, target).kill(loses_power=True)
+    target.kill(loses_power=True)
+    fleet.run(4 * TIMEOUT_MS)
+    assert source.server.is_primary
 
 
 def test_a_long_sync_is_progress():

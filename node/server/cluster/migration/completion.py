@@ -193,6 +193,7 @@ class Completion:
                 job.message = message
                 self._context.log(Level.WARNING, f"{job}: {message}")
             return
+        job.is_grant_unanswered = False
         if is_refused:
             self._resume(job, handoff)
 

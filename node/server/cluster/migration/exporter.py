@@ -220,6 +220,7 @@ class Exporter(Transfer):
         yield from self._expect(protocol.REQUEST_FAILOVER)
         self._enter(State.GRANTED)
         self._send(protocol.FAILOVER_GRANTED, *([b"%d" % epoch] if self._target_is_shoal else []))
+        job.is_grant_unanswered = True
         while job.slots & view.myself.slot_bits:
             yield WAIT
 

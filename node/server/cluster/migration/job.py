@@ -56,6 +56,8 @@ class Job:
     obstacle: str = ""
     """What keeps the job from ending, if that needs an operator's attention."""
     disk_obstacle: str = ""
+    is_grant_unanswered: bool = False
+    """Whether this process has sent the grant, and the target has not replied to OUTCOME since."""
     started_ms: int = -1
     updated_ms: int = 0
     acked_ms: int = 0

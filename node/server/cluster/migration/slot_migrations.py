@@ -247,7 +247,15 @@ class SlotMigrations:
                 else:
                     delays.append(delay_ms)
         self._track_pauses()
+        self._context.gates.has_unanswered_grant = any(map(self._awaits_working_target, self.running))
         return min(delays, default=None)
+
+    def _awaits_working_target(self, job: Job) -> bool:
+        """Whether an export's slots are paused for the answer of a target that the cluster still reaches."""
+        if not (job.is_grant_unanswered and job.slots & self._context.gates.paused_slots):
+            return False
+        target = self._view.nodes.get(job.target)
+        return target is not None and not target.fail
 
     def _has_lost_slots(self, job: Job) -> bool:
         """Whether a migration is past its grant, has no handoff any more, and left us none of its slots."""
