@@ -15,7 +15,7 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Credentials
-from shoal.cli.repair import lost_nodes
+from shoal.cli.repair import lost_nodes, reset_seed
 from shoal.cli.repair.plan import (
     Repair,
     collect_facts,
@@ -74,6 +74,8 @@ async def run_fix(
     data.
     """
     async with _open_for_repair(seed, credentials) as cluster:
+        first_view = cluster.view
+        await reset_seed.refuse_if_still_member(cluster, printer)
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         recovers = bool(recovery.sentences) and not dry_run
         if recovers:
@@ -82,7 +84,7 @@ async def run_fix(
                 return 1
             await lost_nodes.apply_recovery(cluster, recovery)
         await _wait_until_stable(cluster, printer, options)
-        diagnose = partial(_diagnose, cluster, printer, search_multiple_owners, discard_strays)
+        diagnose = partial(_diagnose, cluster, first_view, printer, search_multiple_owners, discard_strays)
         repairs = await diagnose()
         mistaken = mistaken_views(cluster.view)
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
@@ -94,10 +96,7 @@ async def run_fix(
         _show_plan(cluster.view, repairs, mistaken, printer)
         warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
-            outages = await _check_service(cluster, printer, has_acted=recovers)
-            health = check_slots(cluster.view)
-            printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
-            return 0 if health.sound and not (repairs or outages) else 1
+            return await _report_without_repair(cluster, repairs, printer, has_recovered=recovers)
         if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check_slots(cluster.view), repairs, 0))
             return 1
@@ -139,6 +138,16 @@ async def _open_for_repair(seed: Address, credentials: Credentials) -> AsyncIter
         except ConnectionLostError as lost:
             advice = "The repair has stopped. Start that node or wait for its failover, then run this again."
             raise ConnectionLostError(str(lost), [*lost.details, advice]) from lost
+
+
+async def _report_without_repair(
+    cluster: Cluster, repairs: Sequence[Repair], printer: Printer, *, has_recovered: bool
+) -> int:
+    """End a dry run, or one that found no slot to repair. Returns the exit status."""
+    outages = await _check_service(cluster, printer, has_acted=has_recovered)
+    health = check_slots(cluster.view)
+    printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
+    return 0 if health.sound and not (repairs or outages) else 1
 
 
 async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Outage]:
@@ -222,10 +231,15 @@ async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recov
 
 
 async def _diagnose(
-    cluster: Cluster, printer: Printer, search_multiple_owners: bool, discard_strays: bool
+    cluster: Cluster,
+    first_view: Topology,
+    printer: Printer,
+    search_multiple_owners: bool,
+    discard_strays: bool,
 ) -> list[Repair]:
     """Report the problems and plan the repairs."""
     view = cluster.view
+    reset_seed.refuse_if_nodes_vanished(first_view, view)
     suspects = suspect_slots(view)
     held = await count_everywhere(cluster, range(SLOT_COUNT) if search_multiple_owners else suspects)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}

@@ -1,11 +1,12 @@
-"""A node exits while the tool reads the cluster."""
+"""A node exits or is reset while the tool reads the cluster."""
 
 from itertools import count
 
 import pytest
 
-from shoal.cli.errors import ConnectionLostError
+from shoal.cli.errors import ConnectionLostError, UnavailableError
 from shoal.cli.network.client import Client
+from shoal.cli.topology import discovery
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 
@@ -65,3 +66,40 @@ def test_fix_fails_and_leaves_the_slots_to_the_node(monkeypatch):
         else:
             assert status == (0 if victim.is_alive else 1)
         assert cluster.nodes[0].view.nodes[victim_id].owns_slots
+
+
+@pytest.mark.parametrize("reset_after", [0, 1])
+def test_fix_gives_no_slots_to_a_seed_that_is_reset_meanwhile(monkeypatch, reset_after):
+    cluster = Cluster(0, (1, 0, 0))
+    source, seed, target, _ = cluster.nodes
+    cluster.ask(source, "SET", tag_of(1), "value")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    load = discovery.Cluster.load
+    loads = count()
+
+    async def load_and_reset(connections):
+        view = await load(connections)
+        if next(loads) == reset_after:
+            cluster.ask(seed, "CLUSTER", "RESET")
+        return view
+
+    monkeypatch.setattr(discovery.Cluster, "load", load_and_reset)
+    with pytest.raises(UnavailableError, match="the repair has stopped"):
+        run_tool(cluster, "fix", "--yes", first=seed)
+    cluster.run(2000)
+    assert not seed.view.myself.owns_slots
+    assert cluster.ask(source, "GET", tag_of(1)) == "value"
+
+
+def test_fix_gives_slots_to_a_reset_seed_only_once_its_cluster_has_forgotten_it():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=15_000)
+    owner, seed, *others = cluster.nodes
+    cluster.ask(owner, "SET", tag_of(1), "value")
+    cluster.ask(seed, "CLUSTER", "RESET")
+    cluster.run(60_000)
+    with pytest.raises(UnavailableError, match="its cluster still knows it"):
+        run_tool(cluster, "fix", "--yes", first=seed)
+    for node in (owner, *others):
+        cluster.ask_all(node, [("CLUSTER", "FORGET", seed.id)])
+    assert run_tool(cluster, "fix", "--yes", first=seed)[0] == 0
+    assert cluster.ask(owner, "GET", tag_of(1)) == "value"

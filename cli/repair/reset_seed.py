@@ -1,0 +1,56 @@
+"""Keeps `shoal fix` from giving a working cluster's slots to a node that was reset.
+
+The tool learns of all nodes from one, its seed. After CLUSTER RESET, the seed lists only itself, so no slot
+seems to have an owner. Its former peers still know its ID. They would accept its claim, become its replicas
+and drop their keys.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import UnavailableError
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.views import Topology
+from shoal.cluster.slot_sets import ALL_SLOTS
+
+_LISTEN_SECONDS = 15
+"""The default node timeout. Peers ping a node at least twice in that time."""
+_PINGS = "cluster_stats_messages_ping_received"
+_ADVICE = "Run this again with the address of a node that knows the whole cluster."
+
+
+async def refuse_if_still_member(cluster: Cluster, printer: Printer) -> None:
+    """Raise UnavailableError if the seed was reset before the repair, and its former peers still ping it.
+
+    A new node and one after a hard reset have epoch 0, and an ID that no cluster knows.
+    """
+    seed = cluster.view.nodes[0]
+    is_blank = len(seed.view) == 1 and not seed.entry.slot_bits
+    if not is_blank or seed.cluster_info.get("cluster_current_epoch", "0") == "0":
+        return
+    printer.step(f"Checking that no cluster still has {seed.address} as a member...")
+    for _ in range(_LISTEN_SECONDS):
+        await trio.sleep(1)
+        view = await cluster.load()
+        if view.nodes[0].cluster_info.get(_PINGS) != seed.cluster_info.get(_PINGS):
+            raise UnavailableError(
+                f"{seed.address} was reset, but its cluster still knows it and would lose its slots to it",
+                [_ADVICE, "To make this node a cluster of its own, send it CLUSTER RESET HARD first."],
+            )
+
+
+def refuse_if_nodes_vanished(first_view: Topology, view: Topology) -> None:
+    """Raise UnavailableError if slots lack an owner, and the seed no longer lists a node that has answered.
+
+    That node may be their owner.
+    """
+    seed = view.nodes[0]
+    listed = {entry.id for entry in seed.view}
+    vanished = [node for node in first_view.nodes if node.id not in listed]
+    if vanished and view.claimed_bits != ALL_SLOTS:
+        problem = (
+            f"{seed.address} was reset or has forgotten {vanished[0].address}, so the repair has stopped"
+        )
+        raise UnavailableError(problem, [_ADVICE])
