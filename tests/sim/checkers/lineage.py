@@ -159,24 +159,35 @@ class MigrationsFollowTheData(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._targets: dict[Node, dict[int, Node]] = {}
+        self._last_primaries: dict[Node, str] = {}
+        self._lost_roles: set[tuple[str, str]] = set()
+        """The IDs of each replica and its primary, if a restart has undone that role."""
 
     def started(self, node: Node) -> None:
         self._targets[node] = {}
+        primary_id = self._last_primaries.get(node)
+        if primary_id is not None and primary_id != node.view.myself.shard_primary.id:
+            self._lost_roles.add((node.id, primary_id))
 
     def stepped(self, step: Step) -> None:
         node, event, lineages = step.node, step.event, self.world.lineages
         targets = {slot: self.world.by_id[target.id] for slot, target in node.view.migrating.items()}
         before, self._targets[node] = self._targets[node], targets
+        self._last_primaries[node] = node.view.myself.shard_primary.id
         if not (isinstance(event, MessageReceived) and isinstance(event.message, Ping)):
             return
+        header = event.message.header
+        role = (header.sender, header.replica_of)
         for slot, target in targets.items():
             former = before.get(slot, target)
             if former.view.myself.shard_primary.id == target.id:
                 continue  # it may have joined that shard, which a node with imported keys does not do
+            if role in self._lost_roles and role == (former.id, target.id):
+                continue  # a late packet of its former process; the mark is wrong until the slot is closed
             if target.server.is_primary and lineages.of(target) not in lineages.history[former]:
                 raise Violation(f"slot {slot} now migrates to {target}, which lacks its keys")
         if node.view.myself.is_primary:
-            self._check_target_is_not_demoted(node, event.message.header.sender)
+            self._check_target_is_not_demoted(node, header.sender)
 
     def _check_target_is_not_demoted(self, node: Node, sender_id: str) -> None:
         lineages, by_id = self.world.lineages, self.world.by_id
