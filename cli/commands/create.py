@@ -13,6 +13,8 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links, open_links
+from shoal.cli.repair.reset_seed import refuse_if_still_member
+from shoal.cli.tasks import for_each
 from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.durability import needed_replicas
@@ -30,6 +32,7 @@ from shoal.cli.topology.rejoin import (
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
+from shoal.cli.topology.views import LiveNode
 from shoal.cli.topology.zones import read_zones
 
 REJOIN_TIMEOUT = 30.0
@@ -110,6 +113,7 @@ async def _wait_if_created(links: Links, printer: Printer) -> bool:
 async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Shard]:
     """Choose and show the roles. Without a number of replicas, all nodes with data form a single shard."""
     nodes = await require_empty(list(links.values()))
+    await _refuse_former_members(nodes, links, printer)
     members = [node for node in nodes if not node.is_witness]
     witnesses = [node for node in nodes if node.is_witness]
     if not members:
@@ -138,6 +142,17 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
     if witnesses and len(members) == 2 and needed_replicas(await read_state(links[addresses[0]])):
         printer.warning(DURABLE_WITNESS)
     return shards
+
+
+async def _refuse_former_members(nodes: Sequence[LiveNode], links: Links, printer: Printer) -> None:
+    """Raise CliError if a node cannot take a new config epoch, or would take its former cluster's slots."""
+    for node in nodes:
+        if node.entry.config_epoch:
+            raise CliError(
+                f"Node {node.address} has been used before: its config epoch is already non-zero.",
+                ["Send it CLUSTER RESET HARD, and run this again."],
+            )
+    await for_each(nodes, lambda node: refuse_if_still_member(node, links[node.address], printer))
 
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:

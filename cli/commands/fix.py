@@ -75,7 +75,8 @@ async def run_fix(
     """
     async with _open_for_repair(seed, credentials) as cluster:
         first_view = cluster.view
-        await reset_seed.refuse_if_still_member(cluster, printer)
+        first_node = first_view.nodes[0]
+        await reset_seed.refuse_if_still_member(first_node, cluster.connection(first_node.id), printer)
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         recovers = bool(recovery.sentences) and not dry_run
         if recovers:

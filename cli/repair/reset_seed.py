@@ -1,4 +1,4 @@
-"""Keeps `shoal fix` from giving a working cluster's slots to a node that was reset.
+"""Keeps `shoal fix` and `shoal create` from giving a working cluster's slots to a node that was reset.
 
 The tool learns of all nodes from one, its seed. After CLUSTER RESET, the seed lists only itself, so no slot
 seems to have an owner. Its former peers still know its ID. They would accept its claim, become its replicas
@@ -11,8 +11,9 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import UnavailableError
-from shoal.cli.topology.discovery import Cluster
-from shoal.cli.topology.views import Topology
+from shoal.cli.network.client import Client
+from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 _LISTEN_SECONDS = 15
@@ -21,23 +22,26 @@ _PINGS = "cluster_stats_messages_ping_received"
 _ADVICE = "Run this again with the address of a node that knows the whole cluster."
 
 
-async def refuse_if_still_member(cluster: Cluster, printer: Printer) -> None:
-    """Raise UnavailableError if the seed was reset before the repair, and its former peers still ping it.
+async def refuse_if_still_member(node: LiveNode, link: Client, printer: Printer) -> None:
+    """Raise UnavailableError if the node was reset, and its former peers still ping it.
 
     A new node and one after a hard reset have epoch 0, and an ID that no cluster knows.
     """
-    seed = cluster.view.nodes[0]
-    is_blank = len(seed.view) == 1 and not seed.entry.slot_bits
-    if not is_blank or seed.cluster_info.get("cluster_current_epoch", "0") == "0":
+    is_alone = all(entry.is_myself or "handshake" in entry.flags for entry in node.view)
+    is_blank = is_alone and not node.entry.slot_bits
+    if not is_blank or node.cluster_info.get("cluster_current_epoch", "0") == "0":
         return
-    printer.step(f"Checking that no cluster still has {seed.address} as a member...")
+    printer.step(f"Checking that no cluster still has {node.address} as a member...")
     for _ in range(_LISTEN_SECONDS):
         await trio.sleep(1)
-        view = await cluster.load()
-        if view.nodes[0].cluster_info.get(_PINGS) != seed.cluster_info.get(_PINGS):
+        latest = await read_node(link)
+        if latest.cluster_info.get(_PINGS) != node.cluster_info.get(_PINGS):
             raise UnavailableError(
-                f"{seed.address} was reset, but its cluster still knows it and would lose its slots to it",
-                [_ADVICE, "To make this node a cluster of its own, send it CLUSTER RESET HARD first."],
+                f"{node.address} was reset, but its cluster still knows it and would lose its slots to it",
+                [
+                    "To repair that cluster, run shoal fix with the address of another of its nodes.",
+                    "To use this node in a new cluster, send it CLUSTER RESET HARD first.",
+                ],
             )
 
 

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from shoal.cli.errors import ConnectionLostError, UnavailableError
+from shoal.cli.errors import CliError, ConnectionLostError, UnavailableError
 from shoal.cli.network.client import Client
 from shoal.cli.topology import discovery
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -103,3 +103,31 @@ def test_fix_gives_slots_to_a_reset_seed_only_once_its_cluster_has_forgotten_it(
         cluster.ask_all(node, [("CLUSTER", "FORGET", seed.id)])
     assert run_tool(cluster, "fix", "--yes", first=seed)[0] == 0
     assert cluster.ask(owner, "GET", tag_of(1)) == "value"
+
+
+def test_fix_gives_no_slots_to_a_reset_seed_with_an_unanswered_meet():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=15_000)
+    owner, seed, *_ = cluster.nodes
+    cluster.ask(seed, "CLUSTER", "RESET")
+    cluster.ask(seed, "CLUSTER", "MEET", owner.host, 7777)
+    with pytest.raises(UnavailableError, match="its cluster still knows it"):
+        run_tool(cluster, "fix", "--yes", first=seed)
+    assert not seed.view.myself.owns_slots
+
+
+@pytest.mark.parametrize(("epoch", "refusal"), [(0, "its cluster still knows it"), (9, "used before")])
+def test_create_takes_a_former_member_only_after_a_hard_reset(epoch, refusal):
+    cluster = Cluster(0, (0,))
+    (owner,) = cluster.nodes
+    former, *new = [cluster.add_node(f"10.0.9.{number}") for number in range(3)]
+    cluster.ask(owner, "SET", "key", "value")
+    cluster.ask(former, "CLUSTER", "SET-CONFIG-EPOCH", epoch)
+    cluster.ask(former, "CLUSTER", "MEET", *owner.address)
+    cluster.run(5000)
+    cluster.ask(former, "CLUSTER", "RESET")
+    others = [f"{node.host}:{node.address[1]}" for node in (new[1], former)]
+    with pytest.raises(CliError, match=refusal):
+        run_tool(cluster, "create", *others, "--yes", first=new[0])
+    cluster.ask(former, "CLUSTER", "RESET", "HARD")
+    assert run_tool(cluster, "create", *others, "--yes", first=new[0])[0] == 0
+    assert cluster.ask(owner, "GET", "key") == "value"
