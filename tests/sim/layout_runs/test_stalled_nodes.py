@@ -186,13 +186,13 @@ def test_a_target_whose_disk_hangs_in_its_first_handoff_is_replaced(stage):
     writers.check(is_durable=True)
 
 
-def send_grant(durable):
+def send_grant(durable, login=()):
     """Start to migrate the slot of KEY, and stop while the source's grant is in transit."""
     fleet, source, replica = start("3 1", durable=durable)
     target = fleet.owner_of(SLOT_COUNT - 1)
     slot = fleet.ask(source, "CLUSTER", "KEYSLOT", KEY)
     fleet.ask(source, "SET", KEY, "value")
-    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+    fleet.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id, *login)
     (job,) = source.server.slot_migrations.running
     fleet.run_until(lambda: job.state is State.GRANTED, "the grant is sent", every_ms=1)
     assert slots_in_stages(target.view, Stage.ARRIVING)
@@ -220,6 +220,16 @@ def test_a_successor_that_cannot_reach_the_target_either_stays():
     fleet.run(5 * TIMEOUT_MS)
     assert replica.server.is_primary
     assert replica.view.current_epoch == epoch
+
+
+def test_a_source_stays_if_its_replica_lacks_the_credentials_of_the_migration():
+    fleet, source, _, target = send_grant(durable=0, login=("AUTH", "default", "password"))
+    repair = gray_faults.break_link(source, target, PORT)
+    fleet.run(3 * TIMEOUT_MS)
+    assert source.server.is_primary
+    repair()
+    fleet.settle()
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "value"
 
 
 def test_a_source_stays_if_the_target_has_failed():

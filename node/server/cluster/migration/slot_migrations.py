@@ -251,8 +251,11 @@ class SlotMigrations:
         return min(delays, default=None)
 
     def _awaits_working_target(self, job: Job) -> bool:
-        """Whether an export's slots are paused for the answer of a target that the cluster still reaches."""
-        if not (job.is_grant_unanswered and job.slots & self._context.gates.paused_slots):
+        """Whether an export's slots are paused for the answer of a target that the cluster still reaches.
+
+        An export with its own credentials does not count. A successor lacks them, and might never log in.
+        """
+        if job.credentials or not (job.is_grant_unanswered and job.slots & self._context.gates.paused_slots):
             return False
         target = self._view.nodes.get(job.target)
         return target is not None and not target.fail
