@@ -165,6 +165,7 @@ class ClusterMode:
         self._host_problems = HostProblems(context)
         self._health_check = health_check
         self._health = HealthChanged()
+        self._last_tick_ms = 0
         self._is_topology_stale = True
         self._progress: ReplicationProgress | None = None
         self._primary_id: str | None = None
@@ -278,8 +279,9 @@ class ClusterMode:
 
     def _report_replicas(self) -> None:
         """Tell the machine how each replication link progresses, so that it can detect a stalled one."""
-        now_ms = self._context.keyspace.steady_ms
-        event = observe_replicas(self.view.myself, self._replication.stream, self._context.gates, now_ms)
+        stream = self._replication.stream
+        event = observe_replicas(self.view.myself, stream, self._context.gates, self._last_tick_ms)
+        self._last_tick_ms = self._context.keyspace.steady_ms
         self._context.effects += self._step(event)
 
     def _report_health(self) -> None:

@@ -10,9 +10,16 @@ from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 
-def observe_replicas(myself: Node, stream: ReplicationStream, gates: Gates, now_ms: int) -> ReplicasObserved:
-    """Build the event of each tick: the progress of each link, and whether writes wait for replicas."""
-    links = {_node_id(myself, replica): _describe(replica, stream, now_ms) for replica in stream.attached}
+def observe_replicas(
+    myself: Node, stream: ReplicationStream, gates: Gates, last_tick_ms: int
+) -> ReplicasObserved:
+    """Build the event of each tick: the progress of each link, and whether writes wait for replicas.
+
+    Silence is measured up to the previous tick. Since then, a long command may have kept us from reading.
+    """
+    links = {
+        _node_id(myself, replica): _describe(replica, stream, last_tick_ms) for replica in stream.attached
+    }
     return ReplicasObserved(links, blocks_writes=gates.lacks_durable_replicas or gates.confirmations_stalled)
 
 
@@ -26,12 +33,12 @@ def _node_id(myself: Node, replica: Replica) -> str:
     return ""
 
 
-def _describe(replica: Replica, stream: ReplicationStream, now_ms: int) -> ReplicaLink:
+def _describe(replica: Replica, stream: ReplicationStream, last_tick_ms: int) -> ReplicaLink:
     """Summarize a link. Its `position` need only change with progress, so during a sync it is a time."""
     is_online = replica.is_online and replica.has_acknowledged
     return ReplicaLink(
         connection=replica.session.id,
         position=replica.acked_offset if is_online else replica.last_seen_ms,
         is_online=is_online,
-        is_caught_up=replica.has_applied(stream.history.offset) and not replica.is_silent(now_ms),
+        is_caught_up=replica.has_applied(stream.history.offset) and not replica.is_silent(last_tick_ms),
     )

@@ -268,6 +268,19 @@ def test_short_pauses_and_a_pause_of_the_whole_machine_replace_nobody():
     assert not fleet.steps()
 
 
+def test_an_acknowledgment_between_two_late_ticks_is_progress():
+    fleet, primary, replica = start(repl_ping_replica_period=50, repl_timeout=60)
+    for _ in range(12):
+        primary.pause()
+        replica.pause()
+        fleet.run(1200)
+        primary.resume()  # its tick comes before the acknowledgment
+        fleet.run(5)
+        replica.resume()
+        fleet.run(15)
+    assert not [line for line in fleet.log if "has stalled" in line]
+
+
 def test_a_stall_is_still_reported_when_the_stalled_link_closes():
     fleet, primary, replica = start(spare_count=0)
     gray_faults.break_link(primary, replica, PORT)
