@@ -37,8 +37,8 @@ class Probe:
         self.slot = slot
         self._key = b"{%s}liveness" % TAG_OF[slot]
         self._client: Client | None = None
-        self._unanswered_runs: list[Process] = []
-        """Where the current call has run without a reply."""
+        self._unanswered_runs: list[tuple[Process, int]] = []
+        """Where the current call has run without a reply, and the last confirmed marker at that time."""
         self.is_active = True
         self.has_stopped = False
         self.served_ms = world.scheduler.now
@@ -96,9 +96,13 @@ class Probe:
             world.scheduler.after(pause_ms, lambda: self._write(self._look_up_owner() or node))
 
     def _count_run(self, node: Node, write: Operation) -> None:
-        if write.value in (database_of(node).stored(self._key) or ()):
-            self._unanswered_runs.append(node.process)
-        if (runs := self._unanswered_runs.count(node.process)) > MAX_UNANSWERED_RUNS:
+        """Limit the runs within one stall. A confirmation ends that, even if its reply comes too late."""
+        stream = node.server.replication.stream
+        stall = node.process, stream.confirmed_sequence
+        is_confirmed = node.server.gates.sends_markers and stream.confirmed_sequence >= stream.needed_sequence
+        if write.value in (database_of(node).stored(self._key) or ()) and not is_confirmed:
+            self._unanswered_runs.append(stall)
+        if (runs := self._unanswered_runs.count(stall)) > MAX_UNANSWERED_RUNS:
             raise Violation(f"a retried write has run {runs} times without a reply: {write}")
 
     def _look_up_owner(self) -> Node | None:
