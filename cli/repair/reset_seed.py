@@ -1,8 +1,8 @@
 """Keeps `shoal fix` and `shoal create` from giving a working cluster's slots to a node that was reset.
 
 The tool learns of all nodes from one, its seed. After CLUSTER RESET, the seed lists only itself, so no slot
-seems to have an owner. Its former peers still know its ID. They would accept its claim, become its replicas
-and drop their keys.
+seems to have an owner. Its former peers still know its ID. They would accept its claim, and stop serving
+their keys.
 """
 
 from __future__ import annotations
