@@ -258,10 +258,22 @@ class Availability:
             if self._works(node) and not self._works(lost)
         )
 
+    def _has_lost_all_members(self, owner: Node, working: set[str]) -> bool:
+        """Whether no member in the shard's newest marker works. A replaced one may lack confirmed writes."""
+        markers = [node.server.replication.stream.marker for node in self._nodes_of(owner)]
+        markers = [each for each in markers if each and each.shard == owner.view.myself.shard_id]
+        if not markers:
+            return False
+        marker = max(markers, key=lambda each: each.position)
+        could_confirm = len(marker.ids) > self._world.options.durable_replicas
+        return could_confirm and marker.ids.isdisjoint(working)
+
     def _has_quorums(self, owner: Node) -> bool:
         """The members may have been changing, so each set that a node of the shard has counts."""
         nodes = self._nodes_of(owner)
         working = {node.id for node in nodes if self._works(node)}
+        if self._has_lost_all_members(owner, working):
+            return False
         complete = {node.id for node in nodes if self._copies.is_complete(node)} & working
         markers = [node.server.replication.stream.marker for node in nodes if self._works(node)]
         shard = owner.view.myself.shard_id  # until it has synced, a spare has a marker of its own
