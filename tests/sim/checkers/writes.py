@@ -4,7 +4,8 @@ The checkers of `shoal torture` find the anomalies. In durable mode, nothing exc
 default mode, this module must have seen that very write disappear, in one of three ways:
 
 - A primary restarted from files that lack it. `restarts.py` checks what the files must hold.
-- A primary was replaced by a replica that lacks it, and then copied its successor.
+- A primary was replaced by a replica that lacks it, and then copied its successor. Or it was elected again
+  before that, but the write's slot had moved away.
 - The source of a key-by-key migration failed over or restarted, and its open slot reverted to an earlier
   state. Keys then exist on both sides, and the repair keeps one value.
 
@@ -77,6 +78,8 @@ class WritesSurvive(Checker):
         self._before_reset: defaultdict[Node, set[Append]] = defaultdict(set)
         self._excused: defaultdict[int, dict[Append, str]] = defaultdict(dict)
         """By lineage: the writes that no primary of the shard has any longer, with the cause."""
+        self._unreplicated: dict[Node, set[Append]] = {}
+        """The writes that a primary's successor lacked, until that primary syncs or wins its role back."""
         self._moved_bits = 0
         self._owned_bits: defaultdict[Node, int] = defaultdict(int)
         self._opened_ms: defaultdict[int, dict[int, int]] = defaultdict(dict)
@@ -112,12 +115,30 @@ class WritesSurvive(Checker):
         for rival in self.world.lineages.rivals_of(node):
             may_continue = rival.is_alive and not rival.server.pause.failover_until_ms
             self._find_reverted_slots(node, {} if may_continue else _open_slots(rival))
+        if not self.world.options.durable_replicas:
+            self._find_stranded_writes(node)
+
+    def _find_stranded_writes(self, node: Node) -> None:
+        """A primary that wins its role back cannot restore the writes of a slot that has left its shard."""
+        lineages = self.world.lineages
+        held = appends_of(node)
+        for key, value in self._unreplicated.get(node, set()) & held:
+            if not owns(node, slot_of(key)):
+                self._excused[lineages.of(node)][key, value] = "failover"
+        epoch = node.view.myself.config_epoch
+        if all(rival.view.myself.config_epoch < epoch for rival in lineages.rivals_of(node)):
+            self._unreplicated.pop(node, None)
+        for rival in lineages.rivals_of(node):
+            if rival.view.myself.config_epoch < epoch:
+                missed = self._may_hold(rival) - held
+                self._unreplicated[rival] = {each for each in missed if owns(node, slot_of(each[0]))}
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
         self._former[node] = appends_of(node)
 
     def synced(self, node: Node, source: Node) -> None:
         lineages = self.world.lineages
+        self._unreplicated.pop(node, None)
         own = lineages.open_tenures.get(node)
         was_replaced = own is not None and any(
             other is not own and other.lineage == own.lineage and other.ended_ms > own.began_ms
