@@ -369,21 +369,29 @@ class World(Cluster):
 
     def _observers(self) -> list[tuple[object, str, object]]:
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected
+        opened = primary_link.PrimaryLink.opened
+        sources: dict[Node, Node] = {}
+
+        def observe_opened(link: primary_link.PrimaryLink) -> None:
+            """Note the peer now, because its address may be reused while its snapshot is in transit."""
+            sources[running.process.node] = self.by_host[link.host]
+            opened(link)
 
         def observe_install(receiver: FullSyncReceiver) -> int:
             node = running.process.node
             for checker in self._checkers:
-                checker.replacing_dataset(node, self.by_host[node.server.replication.primary_link.host])
+                checker.replacing_dataset(node, sources[node])
             return install(receiver)
 
         def observe_connected(link: primary_link.PrimaryLink) -> None:
             connected(link)
             self._forgotten.discard(running.process.node.id)
             for checker in reversed(self._checkers):  # `lineages` forgets the past last
-                checker.synced(running.process.node, self.by_host[link.host])
+                checker.synced(running.process.node, sources[running.process.node])
 
         return [
             (FullSyncReceiver, "install", observe_install),
+            (primary_link.PrimaryLink, "opened", observe_opened),
             (primary_link.PrimaryLink, "_connected", observe_connected),
             *self._confirmation_observers(),
             *self._migrate_observers(),
