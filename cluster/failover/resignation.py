@@ -35,7 +35,7 @@ from shoal.cluster.state.history import Kind
 from shoal.cluster.state.node import Node
 
 DISK_TESTS = 3
-"""A handover saves a promise, a vote and a role. On a full disk, nodes.conf.reserve may last for only one."""
+"""A handover saves a promise, a vote and a role. On a full disk, the reserve files may last for only two."""
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:

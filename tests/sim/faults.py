@@ -327,6 +327,7 @@ class Faults:
         self._record("full_disk", node)
         self.troubled_disks.add(node)
         node.storage.free_bytes = self._rng.randrange(500)
+        node.storage.has_hard_links = node.storage.free_bytes % 2 == 0
         self._repair_later(partial(setattr, node.storage, "free_bytes", None))
 
     def slow_disk(self, node: Node) -> None:

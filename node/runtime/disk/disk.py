@@ -189,6 +189,10 @@ class Disk:
         return located(path).stat().st_size
 
     @_may_block
+    def is_same_file(self, first: Path, second: Path) -> bool:
+        return located(first).samefile(located(second))
+
+    @_may_block
     def read(self, path: Path) -> bytes:
         return located(path).read_bytes()
 
@@ -247,6 +251,11 @@ class Disk:
         """Rename a file, atomically replacing `new`."""
         with _freed_in_background(new := located(new)):
             located(old).rename(new)
+
+    @_may_block
+    def link(self, existing: Path, new: Path) -> None:
+        """Give a file a second name, with a hard link."""
+        located(new).hardlink_to(located(existing))
 
     @_may_block
     def remove(self, path: Path) -> None:

@@ -11,10 +11,9 @@ from pathlib import Path
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.state.saved import SavedConfig
 from shoal.node.runtime.disk.disk import Disk
+from shoal.node.runtime.disk.nodes_file_reserves import PADDING, Reserves, is_padded
 from shoal.support.text_files import NotText, text_of
 
-RESERVE_BYTES = 64 * 1024
-"""The minimum size of the reserve file. In a large cluster, it is twice the size of nodes.conf."""
 FULL = (errno.ENOSPC, errno.EDQUOT)
 ADVICE = (
     "Correct the file or restore it from a backup. Or start as a new node: move this file and the data files "
@@ -31,10 +30,6 @@ class NodesFile:
 
     Two nodes that shared a file would overwrite each other's promises, so it stays locked. A save locks the
     new file before the rename, so the name never refers to an unlocked file.
-
-    A full disk would keep every node on it from voting and from taking over. So a second file reserves space.
-    When the disk is full, the new state overwrites the reserve, which is then renamed. That frees space for
-    the next reserve.
     """
 
     def __init__(self, path: Path, disk: Disk, *, tls_cluster: bool = False) -> None:
@@ -42,8 +37,9 @@ class NodesFile:
         self._tls_cluster = tls_cluster
         self._disk = disk
         self._locked_fd = -1
-        self._reserve = path.with_name(f"{path.name}.reserve")
-        self._reserved = 0
+        self._reserves = Reserves(path, disk)
+        self._is_padded = False
+        """Whether the current file is a former reserve, because the disk was full."""
         self._is_durable = True
 
     def load(self, warn: Callable[[str], None] = lambda _: None) -> SavedConfig | None:
@@ -64,7 +60,9 @@ class NodesFile:
             raise NodesFileError(f"{self.path}: {error.strerror}. {ADVICE}") from None
         except NodesConfError as error:
             raise NodesFileError(f"{self.path}: {error}. {ADVICE}") from None
-        self._reserve_space(len(data))
+        self._is_padded = is_padded(data)
+        if not self._is_padded:
+            self._reserves.allocate(len(data))
         return saved
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
@@ -72,16 +70,22 @@ class NodesFile:
         self._disk.check_responsive()
         data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
+        if self._is_padded:
+            self._reserves.recycle_nodes_conf()
         try:
             self._replace(self._disk.create(temporary), temporary, data, fsync=fsync)
         except OSError as error:
-            if error.errno not in FULL or not self._use_reserve(data, fsync=fsync):
+            reserve = self._reserves.take(len(data)) if error.errno in FULL else None
+            if reserve is None:
                 raise
+            fsync = True  # or a power failure could bring back the reserve's old contents
+            padded = data.ljust(self._disk.size(reserve), PADDING)
+            self._replace(self._disk.open_to_overwrite(reserve), reserve, padded, fsync=fsync)
         if fsync:
             self._disk.sync_directory_with_timeout(self.path.parent)
         self._is_durable = fsync
-        if 2 * len(data) > self._reserved:
-            self._reserve_space(len(data))
+        if not self._is_padded:
+            self._reserves.allocate(len(data))
 
     def sync_later(self) -> Callable[[], None] | None:
         """Return a function that fsyncs the last save from any thread, if needed. Raises OSError."""
@@ -105,33 +109,7 @@ class NodesFile:
         self._disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
         self._disk.close(self._locked_fd)
         self._locked_fd = fd
-
-    def _use_reserve(self, data: bytes, *, fsync: bool) -> bool:
-        """Save into the reserve file. Returns False on failure."""
-        if len(data) > self._reserved:
-            return False
-        self._reserved = 0
-        try:
-            self._disk.truncate(self._reserve, len(data))
-            self._replace(self._disk.open_to_overwrite(self._reserve), self._reserve, data, fsync=fsync)
-        except OSError:
-            return False
-        return True
-
-    def _reserve_space(self, size: int) -> None:
-        """Create a reserve for a file of this size, if the disk has space."""
-        wanted = max(RESERVE_BYTES, 2 * size)
-        try:
-            if not self._disk.exists(self._reserve) or self._disk.size(self._reserve) < wanted:
-                fd = self._disk.create(self._reserve)
-                try:
-                    self._disk.write_all(fd, bytes(wanted))
-                finally:
-                    self._disk.close(fd)
-        except OSError:
-            self._disk.discard(self._reserve)
-        else:
-            self._reserved = wanted
+        self._is_padded = is_padded(data)
 
     def _lock(self, fd: int) -> None:
         try:

@@ -45,7 +45,7 @@ def on_small_disk(directory: Path) -> tuple[str, ...]:
 def fill_disk(node: Node) -> Path:
     """Fill the node's file system and return the filler file."""
     filler = own_file(node, "filler")
-    with pytest.raises(OSError, match="No space"), filler.open("wb", buffering=0) as file:
+    with pytest.raises(OSError, match="No space"), filler.open("ab", buffering=0) as file:
         while True:
             file.write(bytes(4096))
     return filler

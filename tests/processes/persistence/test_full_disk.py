@@ -135,12 +135,16 @@ def test_a_voter_with_a_full_disk_uses_its_reserved_space(nodes: list[Node]) -> 
     first.kill()
     wait_until(lambda: replica.info("replication")["role"] == "master", "it is elected")
     assert "Failover auth granted" in full.log
-    assert full.ask("CLUSTER", "SAVECONFIG") == "OK"
+    for _ in range(10):
+        fill_disk(full)  # takes whatever the last save has freed
+        assert full.ask("CLUSTER", "SAVECONFIG") == "OK"
+    assert "Could not save" not in full.log
 
 
 def test_a_voter_that_cannot_save_votes_only_once_space_is_free(nodes: list[Node]) -> None:
     first, full, _, replica = nodes
     own_file(full, "nodes.conf.reserve").unlink()
+    own_file(full, "nodes.conf.2.reserve").unlink()
     filler = fill_disk(full)
     first.kill()
     wait_until(lambda: "Could not save" in full.log, "it notices that its disk is full")

@@ -193,13 +193,15 @@ def test_without_a_majority_that_can_vote_nothing_changes():
 
 @pytest.mark.parametrize("has_reserve", [False, True])
 def test_a_durable_primary_stays_if_its_successor_could_confirm_nothing(has_reserve):
-    """The successor would not even serve reads. The reserve has room for one nodes.conf."""
+    """The successor would not even serve reads. Without hard links, the reserves last for two saves."""
     cluster, primary, replica = start(1, cluster_durable_replicas=1)
     primary.storage.free_bytes, primary.nodes_conf.error = 0, None if has_reserve else IO_ERROR
     cluster.ask(primary, "SET", KEY, "last")
     assert_nothing_happens(cluster, primary)
     assert cluster.ask(primary, "GET", KEY) == "last"
     primary.nodes_conf.error = None
+    primary.storage.free_bytes = None
+    cluster.ask(primary, "CLUSTER", "SAVECONFIG")  # allocates new reserves
     fill_disk(primary)
     assert cluster.ask(successor_among(cluster, [replica]), "SET", KEY, "after") == "OK"
 

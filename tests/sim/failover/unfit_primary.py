@@ -39,18 +39,9 @@ def start(replicas=2, others=(0, 0), **directives):
 
 
 def fill_disk(node):
-    """As on a real disk, each nodes.conf makes room for the next."""
-    storage, nodes_file = node.storage, node.process.runtime.nodes_file
-    save = nodes_file.save
-
-    def save_in_place(saved, *, fsync):
-        free_bytes, storage.free_bytes = storage.free_bytes, None
-        try:
-            save(saved, fsync=fsync)
-        finally:
-            storage.free_bytes = free_bytes
-
-    storage.free_bytes, nodes_file.save = 0, save_in_place
+    """Fill a disk on which nodes.conf can still be saved, by recycling its reserves."""
+    node.storage.has_hard_links = True
+    node.storage.free_bytes = 0
 
 
 def break_nodes_conf(cluster, node):

@@ -88,6 +88,20 @@ def test_the_replacement_takes_over_without_the_stalled_replica(fault):
     writers.check(is_durable=True)
 
 
+def test_a_replica_with_a_full_disk_confirms_for_its_replacement_if_no_spare_is_left():
+    fleet, primary, replica = start("3 1", 1)
+    writers = Writers(fleet)
+    replica.storage.has_hard_links = True
+    repair = gray_faults.fill_disk(replica)
+    fleet.run(5 * TIMEOUT_MS)
+    primary.kill()
+    fleet.run(3 * TIMEOUT_MS)
+    assert accepts_writes(fleet)
+    repair()
+    fleet.settle()
+    writers.check(is_durable=True)
+
+
 @pytest.mark.parametrize("durable", [1, 0])
 def test_a_last_copy_on_a_full_disk_is_replicated(durable):
     fleet, primary, replica = start("3 1", 0, durable=durable)

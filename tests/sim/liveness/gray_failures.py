@@ -128,6 +128,7 @@ class GrayFailure:
         """With `appendfsync always`, the node exits at each write, and its supervisor restarts it."""
         self._disable(node, crashes=node.server.aof.syncs_always)
         self._world.faults.troubled_disks.add(node)
+        node.storage.has_hard_links = self._rng.random() < 0.5
         self._repairs.append(gray_faults.fill_disk(node))
         self._repairs.append(gray_faults.supervise(node, down_ms=self._draw_downtime_ms()))
 

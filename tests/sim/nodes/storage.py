@@ -37,7 +37,9 @@ class Storage:
     def __init__(self) -> None:
         self.files: dict[str, File] = {}
         self.free_bytes: int | None = None
-        """None means plenty."""
+        """None means plenty. Freed space is not added, as if another writer took it at once."""
+        self.has_hard_links = False
+        """Without them, a full disk soon keeps the node from saving nodes.conf, which is the harder case."""
         self.latency_ms = LATENCY_MS
         self.is_hung = False
         """Whether each fsync blocks. Writes still reach the kernel's cache."""
@@ -114,6 +116,9 @@ class MemoryDisk(Disk):
     def size(self, path: Path) -> int:
         return len(self._find(path).data)
 
+    def is_same_file(self, first: Path, second: Path) -> bool:
+        return self._find(first) is self._find(second)
+
     def read(self, path: Path) -> bytes:
         return bytes(self._find(path).data)
 
@@ -179,6 +184,12 @@ class MemoryDisk(Disk):
             file.durable_size = len(file.data)
         files = self.storage.change_names()
         files[str(new)] = files.pop(str(old))
+
+    def link(self, existing: Path, new: Path) -> None:
+        if not self.storage.has_hard_links:
+            raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+        self._before_change("link")
+        self.storage.change_names()[str(new)] = self._find(existing)
 
     def remove(self, path: Path) -> None:
         if self.exists(path):

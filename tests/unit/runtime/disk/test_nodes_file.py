@@ -11,7 +11,8 @@ from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.nodes_conf.config_file import format_config
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.disk.nodes_file import RESERVE_BYTES, NodesFile, NodesFileError
+from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
+from shoal.node.runtime.disk.nodes_file_reserves import RESERVE_BYTES
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 
 
@@ -28,8 +29,8 @@ def saved_epoch(path: Path) -> int | None:
     return None if saved is None else saved.current_epoch
 
 
-def reserve_of(path: Path) -> Path:
-    return path.with_name(f"{path.name}.reserve")
+def reserves_of(path: Path) -> list[Path]:
+    return [path.with_name(f"{path.name}.reserve"), path.with_name(f"{path.name}.2.reserve")]
 
 
 def calls_of_a_save(folder: Path) -> list[str]:
@@ -53,7 +54,8 @@ def test_a_fault_at_any_call_leaves_a_complete_file(tmp_path: Path, fault: str) 
         file = NodesFile(path, disk)
         file.load()
         file.save(state(1), fsync=True)
-        reserve_of(path).unlink()
+        for reserve in reserves_of(path):
+            reserve.unlink()
         disk.at, disk.fault = len(disk.calls) + at, fault
         with pytest.raises((Crash, OSError)):
             file.save(state(2), fsync=True)
@@ -94,11 +96,16 @@ def test_a_save_on_a_full_disk_uses_the_reserve(tmp_path: Path, fault: str, at: 
     file.save(state(1), fsync=True)
     disk.at, disk.fault = len(disk.calls) + (1 if fault == "short" else at), fault
     file.save(state(2), fsync=True)
-    assert reserve_of(path).stat().st_size == RESERVE_BYTES, "there is room again"
     disk.lose_unsynced()
     disk.close_all()
     assert saved_epoch(path) == 2
-    assert {entry.name for entry in tmp_path.iterdir()} == {path.name, reserve_of(path).name}
+    file = NodesFile(path, disk := FaultyDisk())
+    file.load()
+    file.save(state(3), fsync=True)  # there is room again
+    disk.close_all()
+    assert path.read_bytes() == format_config(state(3))
+    assert [reserve.stat().st_size for reserve in reserves_of(path)] == [RESERVE_BYTES] * 2
+    assert set(tmp_path.iterdir()) == {path, *reserves_of(path)}
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
