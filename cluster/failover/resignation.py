@@ -36,6 +36,8 @@ from shoal.cluster.state.node import Node
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, the reserve files may last for only two."""
+REPORT_WAIT_MS = 300
+"""Time for the replicas' reports to arrive. They send them only once they have heard of our fault."""
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:
@@ -58,7 +60,7 @@ def advance(context: FailoverContext) -> None:
         context.resignation = state
     if context.manual.offset_is_final:
         _force_unlinked_successor(context, state)
-    due_ms = max(state.since_ms + context.settings.node_timeout_ms, state.next_attempt_ms)
+    due_ms = max(state.since_ms + _grace_period_ms(context), state.next_attempt_ms)
     if context.now_ms < due_ms or context.manual.active:
         return
     able = [node for node in successors.reachable_nodes(context) if _can_commit(context, node)]
@@ -70,6 +72,23 @@ def advance(context: FailoverContext) -> None:
         context.persist()
     else:
         _request_handover(context, state, choice)
+
+
+def _grace_period_ms(context: FailoverContext) -> int:
+    """Return how long this primary waits for its fault to pass before it hands over.
+
+    When all replicas stall together, the handover comes two node timeouts into the outage. When a spare
+    stalls after the replica that it was to replace, those have already passed.
+    """
+    timeout_ms = context.settings.node_timeout_ms
+    if not (context.is_durable and context.has_no_linked_replica):
+        return timeout_ms
+    tracked = context.progress.replicas
+    running = [node for node in context.myself.replicas if node.is_working]
+    idle_ms = [tracked[node.id].idle_ms if node.id in tracked else 0 for node in running]
+    if idle_ms and min(idle_ms) > timeout_ms and max(idle_ms) > 2 * timeout_ms:
+        return min(timeout_ms, REPORT_WAIT_MS)
+    return timeout_ms
 
 
 def _force_unlinked_successor(context: FailoverContext, state: Resignation) -> None:

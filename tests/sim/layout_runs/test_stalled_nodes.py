@@ -1,5 +1,7 @@
 """A node that answers pings but makes no progress is replaced, and one that is only slow is not."""
 
+from random import Random
+
 import pytest
 
 from shoal.cluster.settings import Layout
@@ -112,6 +114,21 @@ def test_a_last_copy_on_a_full_disk_is_replicated(durable):
     fleet.run(2 * TIMEOUT_MS)
     spare = fleet.add()
     fleet.run_until(lambda: len(spare.server.keyspace), "the spare has a copy")
+
+
+def test_a_primary_behind_an_mtu_black_hole_hands_over_within_three_node_timeouts():
+    """The spare can connect, so it takes a second node timeout to show that the primary is at fault."""
+    fleet, primary, _ = start("3 1")
+    writers = Writers(fleet)
+    repair = gray_faults.drop_large_packets(primary, PORT)
+    fleet.connect(primary).send(("SET", KEY, Random(0).randbytes(gray_faults.MTU_BYTES).hex()))
+    fleet.run(2 * TIMEOUT_MS)
+    assert primary.view.myself.is_primary
+    fleet.run(TIMEOUT_MS)
+    assert accepts_writes(fleet)
+    repair()
+    fleet.settle()
+    writers.check(is_durable=True)
 
 
 def test_a_primary_that_no_replica_reaches_does_not_use_up_the_spares():

@@ -13,6 +13,7 @@ from functools import partial
 from tests.sim.nodes.node import Node
 
 WATCH_EVERY_MS = 20
+MTU_BYTES = 1400
 
 Repair = Callable[[], None]
 
@@ -33,6 +34,27 @@ def break_link(
         paths.add((other.host, node.host, port))
     network.refuse(paths)
     return partial(network.stop_refusing, paths)
+
+
+def drop_large_packets(node: Node, port: int) -> Repair:
+    """Imitate an MTU black hole: a connection to this port stalls once the node sends a large packet."""
+    network = node.network
+    on_send = network.on_send
+    stalled = []
+
+    def stall_if_large(socket, item) -> None:
+        is_large = isinstance(item, bytes) and len(item) > MTU_BYTES
+        if is_large and (socket.host, socket.port) == (node.host, port):
+            socket.is_late = True
+            stalled.append(socket)
+        on_send(socket, item)
+
+    def repair() -> None:
+        network.on_send = on_send
+        network.deliver_late(stalled)
+
+    network.on_send = stall_if_large
+    return repair
 
 
 def fill_disk(node: Node) -> Repair:
