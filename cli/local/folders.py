@@ -103,7 +103,7 @@ def _node_files(node_dir: Path, storage: Storage) -> list[Path]:
     """List the data files and temporary files that a node may have written."""
     nodes = escape(storage.nodes_file.name)
     aof = escape(storage.aof_name)
-    endings = ("reserve", "2.reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")
+    endings = ("reserve", "[12].reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")
     beside = (*_TEMPORARY, *(f"{nodes}.{ending}" for ending in endings))
     in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))
     return [

@@ -175,6 +175,7 @@ def test_a_full_sync_does_not_leave_an_aof_error_behind():
     cluster = Cluster(0, (1,), appendonly=True)
     primary, replica = cluster.nodes
     cluster.run(100)
+    replica.nodes_conf.remove_one_reserve()
     replica.storage.free_bytes = 0
     cluster.ask(primary, "SET", KEY, "value")
     cluster.run_until(lambda: replica.server.aof.write_error, "the replica cannot append")

@@ -9,8 +9,9 @@ use double buffering:
 3. The next save first gives this padded file its reserve name back, as a hard link. It thus keeps its blocks
    when it is replaced.
 
-Without hard links, each reserve lasts for one save. On a copy-on-write file system, even overwriting may
-fail. The reserve is then deleted, which frees its space for a retry.
+If only one reserve is left, as on a file system without hard links, it is truncated instead of padded. The
+node then competes for the freed space. On a copy-on-write file system, even overwriting may fail. The reserve
+is then deleted, which frees its space for a retry.
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ class Reserves:
     def __init__(self, nodes_conf: Path, disk: Disk) -> None:
         self._nodes_conf = nodes_conf
         self._disk = disk
-        self._paths = [nodes_conf.with_name(nodes_conf.name + end) for end in (".reserve", ".2.reserve")]
+        self._paths = [nodes_conf.with_name(f"{nodes_conf.name}.{number}.reserve") for number in (1, 2)]
+        self._legacy_path = nodes_conf.with_name(f"{nodes_conf.name}.reserve")
+        """The reserve of Shoal 0.4 and older. They overwrite it, so it must never be a link to nodes.conf."""
         self._allocated_bytes = 0
         """The size that both reserves are known to have. It spares an ordinary save the system calls."""
 
@@ -46,25 +49,33 @@ class Reserves:
         if wanted <= self._allocated_bytes:
             return
         with suppress(OSError):
+            if self._disk.exists(self._legacy_path):
+                self._disk.rename(self._legacy_path, self._paths[0])
             for path in self._paths:
+                if self._is_nodes_conf(path):  # someone has edited the padding away
+                    self._disk.remove(path)
                 self._extend(path, wanted)
             self._allocated_bytes = wanted
 
     def take(self, state_bytes: int) -> Path | None:
         """Return a reserve that is large enough and safe to overwrite, if there is one. Raises OSError."""
         self._allocated_bytes = 0
-        for path in self._paths:
-            if self._size(path) > state_bytes and not self._is_nodes_conf(path):
-                # It may be a former nodes.conf, and a power failure must not give it that name back.
-                self._disk.sync_directory_with_timeout(path.parent)
-                return path
-        return None
+        large_enough = [path for path in self._paths if self._size(path) > state_bytes]
+        reserve = next((path for path in large_enough if not self._is_nodes_conf(path)), None)
+        if reserve is None:
+            return None
+        # It may be a former nodes.conf, and a power failure must not give it that name back.
+        self._disk.sync_directory_with_timeout(reserve.parent)
+        if len(large_enough) == 1:
+            self._disk.truncate(reserve, state_bytes)
+        return reserve
 
     def recycle_nodes_conf(self) -> None:
         """Link a padded nodes.conf to the name of a missing reserve. Call this just before replacing it."""
         with suppress(OSError):
             missing = [path for path in self._paths if not self._disk.exists(path)]
-            if missing and not any(self._is_nodes_conf(path) for path in self._paths):
+            is_recycled = any(self._is_nodes_conf(path) for path in self._paths)
+            if missing and not is_recycled:
                 self._disk.link(self._nodes_conf, missing[0])
 
     def _is_nodes_conf(self, path: Path) -> bool:
@@ -79,8 +90,6 @@ class Reserves:
 
     def _extend(self, path: Path, wanted: int) -> None:
         """Grow a reserve to `wanted` bytes, or leave it as it was and raise OSError."""
-        if self._is_nodes_conf(path):  # someone has edited the padding away
-            self._disk.remove(path)
         size = self._size(path)
         if size >= wanted:
             return

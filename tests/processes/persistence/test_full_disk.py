@@ -143,7 +143,7 @@ def test_a_voter_with_a_full_disk_uses_its_reserved_space(nodes: list[Node]) -> 
 
 def test_a_voter_that_cannot_save_votes_only_once_space_is_free(nodes: list[Node]) -> None:
     first, full, _, replica = nodes
-    own_file(full, "nodes.conf.reserve").unlink()
+    own_file(full, "nodes.conf.1.reserve").unlink()
     own_file(full, "nodes.conf.2.reserve").unlink()
     filler = fill_disk(full)
     first.kill()

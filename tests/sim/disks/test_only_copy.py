@@ -90,6 +90,7 @@ def test_a_primary_does_not_trust_its_link_to_a_silent_replica():
 
 def test_a_replica_without_a_link_exits_if_its_primary_runs():
     cluster, primary, replica = start(1)
+    replica.nodes_conf.remove_one_reserve()
     fill_disk(replica)
     cluster.ask_all(primary, [("INCR", KEY), ("WAIT", 1, 0)])
     break_link(primary, replica, PORT, refuses=True)

@@ -8,11 +8,13 @@ from random import Random
 import pytest
 
 from shoal.cluster.bus.messages import NodeFlag
+from shoal.cluster.nodes_conf.config_file import format_config
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.node.runtime.disk.nodes_file_reserves import RESERVE_BYTES
-from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, NodesConf, Storage
+from tests.sim.nodes.storage import FaultyNodesFile, File, MemoryDisk, NodesConf, Storage
 
 CHANGES_PER_SAVE = 7
+COMPLETE_RESERVES = {"nodes.conf.1.reserve": RESERVE_BYTES, "nodes.conf.2.reserve": RESERVE_BYTES}
 
 
 class Crash(BaseException):
@@ -41,6 +43,10 @@ def full_storage():
     storage.write_back()
     storage.free_bytes = 0
     return storage
+
+
+def reserve_sizes(storage):
+    return {name: len(file.data) for name, file in storage.files.items() if name.endswith(".reserve")}
 
 
 def raise_at(step, error):
@@ -80,6 +86,52 @@ def test_reserves_that_cannot_grow_keep_their_space():
     for epoch in range(4):
         file.save(state(epoch, 600), fsync=True)
     assert NodesConf(storage).load() == state(3, 600)
+
+
+def test_failed_growth_gives_its_space_back():
+    storage = full_storage()
+    storage.free_bytes = RESERVE_BYTES
+    start(storage).save(state(1, 600), fsync=True)
+    assert reserve_sizes(storage) == COMPLETE_RESERVES
+
+
+def test_used_reserves_are_allocated_again_once_there_is_space():
+    storage = full_storage()
+    storage.has_hard_links = False
+    file = start(storage)
+    file.save(state(1), fsync=True)
+    storage.free_bytes = None
+    file.save(state(2), fsync=True)
+    assert reserve_sizes(storage) == COMPLETE_RESERVES
+
+
+def test_the_reserve_of_an_earlier_release_is_adopted_and_frees_space_for_the_next_save():
+    storage = full_storage()
+    storage.erase(keep=["nodes.conf"])
+    storage.files["nodes.conf.reserve"] = File(bytearray(RESERVE_BYTES))
+    start(storage).save(state(1), fsync=True)
+    assert storage.files["nodes.conf"].data == format_config(state(1))
+
+
+def test_a_link_to_an_edited_nodes_conf_is_not_extended():
+    storage = full_storage()
+    storage.free_bytes = None
+    storage.files["nodes.conf.1.reserve"] = storage.files["nodes.conf"]
+    start(storage)
+    assert storage.files["nodes.conf"].data == format_config(state(0))
+    assert reserve_sizes(storage) == COMPLETE_RESERVES
+
+
+def test_failed_saves_do_not_make_one_file_both_reserves():
+    storage = full_storage()
+    file = start(storage)
+    file.save(state(1), fsync=True)
+    NodesConf(storage).remove_one_reserve()
+    with pytest.raises(OSError, match="No space"):
+        file.save(state(2), fsync=True)
+    storage.free_bytes = None
+    file.save(state(2), fsync=True)
+    assert storage.files["nodes.conf.1.reserve"] is not storage.files["nodes.conf.2.reserve"]
 
 
 def test_a_state_that_outgrows_the_reserves_is_refused_and_the_old_one_stays():

@@ -230,10 +230,12 @@ def test_a_restarted_primary_asks_a_replica_that_joined_while_its_disk_was_full(
     cluster, primary, member = durable_cluster(replicas=1, others=(2, 0))
     new = cluster.shards[1][1]
     cluster.ask(primary, "SET", KEY, "confirmed")
+    primary.nodes_conf.remove_one_reserve()
     primary.storage.free_bytes = 0
     cluster.ask(member, "CLUSTER", "REPLICATE", cluster.shards[2][0].id)
     cluster.ask(new, "CLUSTER", "REPLICATE", primary.id)
     cluster.run_until(lambda: len(new.server.keyspace) > len(member.server.keyspace), "the copy has moved")
+    assert primary.cluster.save_error
     primary.kill(loses_power=True)
     primary.storage.free_bytes = None
     cluster.network.cut([primary.host], [new.host])

@@ -102,6 +102,7 @@ def test_a_primary_whose_snapshots_fail_resigns_only_if_that_stops_writes():
     cluster, primary, replica = start(
         1, appendonly=False, save=((3600, 1),), stop_writes_on_bgsave_error=False
     )
+    primary.nodes_conf.remove_one_reserve()
     primary.storage.free_bytes = 0
     cluster.ask(primary, "BGSAVE")
     assert_nothing_happens(cluster, primary)

@@ -124,6 +124,7 @@ def test_a_past_takeover_overrides_no_quorum():
 def test_a_node_that_cannot_save_its_vote_loses_it():
     fleet = three_shards()
     broken = extra_voters(fleet)[0]
+    broken.nodes_conf.remove_one_reserve()
     broken.storage.free_bytes = 0
     fleet.ask(min(primaries(fleet), key=lambda node: node.view.myself.config_epoch), "CLUSTER", "BUMPEPOCH")
     fleet.run(LONG_MS)

@@ -246,6 +246,10 @@ class NodesConf:
         self._storage = storage
         self.error: OSError | None = None
 
+    def remove_one_reserve(self) -> None:
+        """Make the second save on a full disk fail."""
+        del self._storage.files[f"{self.NAME}.2.reserve"]
+
     def load(self) -> SavedConfig:
         return parse_config(bytes(self._storage.files[self.NAME].data))
 

@@ -30,7 +30,7 @@ def saved_epoch(path: Path) -> int | None:
 
 
 def reserves_of(path: Path) -> list[Path]:
-    return [path.with_name(f"{path.name}.reserve"), path.with_name(f"{path.name}.2.reserve")]
+    return [path.with_name(f"{path.name}.1.reserve"), path.with_name(f"{path.name}.2.reserve")]
 
 
 def calls_of_a_save(folder: Path) -> list[str]:
