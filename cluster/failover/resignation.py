@@ -36,8 +36,6 @@ from shoal.cluster.state.node import Node
 
 DISK_TESTS = 3
 """A handover saves a promise, a vote and a role. On a full disk, the reserve files may last for only two."""
-REPORT_WAIT_MS = 300
-"""Time for the replicas' reports to arrive. They send them only once they have heard of our fault."""
 
 
 def record_health(context: FailoverContext, event: HealthChanged) -> None:
@@ -60,8 +58,8 @@ def advance(context: FailoverContext) -> None:
         context.resignation = state
     if context.manual.offset_is_final:
         _force_unlinked_successor(context, state)
-    due_ms = max(state.since_ms + _grace_period_ms(context), state.next_attempt_ms)
-    if context.now_ms < due_ms or context.manual.active:
+    is_attempt_pending = context.manual.active or context.now_ms < state.next_attempt_ms
+    if is_attempt_pending or not _is_handover_due(context, state):
         return
     able = [node for node in successors.reachable_nodes(context) if _can_commit(context, node)]
     if isinstance(choice := _choose(context, state, able), str):
@@ -74,21 +72,20 @@ def advance(context: FailoverContext) -> None:
         _request_handover(context, state, choice)
 
 
-def _grace_period_ms(context: FailoverContext) -> int:
-    """Return how long this primary waits for its fault to pass before it hands over.
+def _is_handover_due(context: FailoverContext, state: Resignation) -> bool:
+    """Whether this primary has waited long enough for its fault to pass, which is a node timeout.
 
-    When all replicas stall together, the handover comes two node timeouts into the outage. When a spare
-    stalls after the replica that it was to replace, those have already passed.
+    When a spare stalls like the replica that it was to replace, durable writes have already waited for two.
+    The primary then needs only its replicas' reports, which they send once they have heard of its fault.
     """
     timeout_ms = context.settings.node_timeout_ms
-    if not (context.is_durable and context.has_no_linked_replica):
-        return timeout_ms
-    tracked = context.progress.replicas
+    if context.now_ms >= state.since_ms + timeout_ms:
+        return True
+    progress = context.progress
+    if not context.has_no_linked_replica or progress.blocked_writes_ms < 2 * timeout_ms:
+        return False
     running = [node for node in context.myself.replicas if node.is_working]
-    idle_ms = [tracked[node.id].idle_ms if node.id in tracked else 0 for node in running]
-    if idle_ms and min(idle_ms) > timeout_ms and max(idle_ms) > 2 * timeout_ms:
-        return min(timeout_ms, REPORT_WAIT_MS)
-    return timeout_ms
+    return all(node.id in progress.stalled and reports.of(context, node) for node in running)
 
 
 def _force_unlinked_successor(context: FailoverContext, state: Resignation) -> None:

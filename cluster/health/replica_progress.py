@@ -42,7 +42,9 @@ def observe(context: Context, event: ReplicasObserved) -> None:
     if not can_serve_replicas(context):
         tracker.replicas = {}
         tracker.stalled = frozenset()
+        tracker.blocked_writes_ms = 0
         return
+    tracker.blocked_writes_ms = tracker.blocked_writes_ms + elapsed_ms if event.blocks_writes else 0
 
     # This includes a former primary that we cannot reach, and so have never seen as our replica.
     nodes = [node for node in own_shard(context.view).nodes if not node.is_myself]

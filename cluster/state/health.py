@@ -139,5 +139,7 @@ class ProgressTracker:
     replicas: dict[str, Progress] = field(default_factory=dict)
     stalled: frozenset[str] = frozenset()
     """The IDs of those that no longer count as copies."""
+    blocked_writes_ms: int = 0
+    """How long durable writes have been blocked for lack of replicas that confirm them."""
     observed_ms: int = 0
     """The time of the last update."""

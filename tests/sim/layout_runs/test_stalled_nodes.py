@@ -131,6 +131,19 @@ def test_a_primary_behind_an_mtu_black_hole_hands_over_within_three_node_timeout
     writers.check(is_durable=True)
 
 
+def test_a_replica_that_stalled_long_ago_does_not_hasten_a_handover():
+    fleet, primary, replica = start("3 1")
+    (spare,) = spares(fleet)
+    gray_faults.break_link(primary, replica, PORT)
+    fleet.run(3 * TIMEOUT_MS)
+    repair = gray_faults.break_link(primary, spare, PORT)
+    assert not accepts_writes(fleet)
+    fleet.run(3 * TIMEOUT_MS // 2)
+    repair()
+    fleet.run(TIMEOUT_MS)
+    assert fleet.ask(primary, "SET", KEY, "value") == "OK"
+
+
 def test_a_primary_that_no_replica_reaches_does_not_use_up_the_spares():
     fleet, primary, _ = start(spare_count=3, durable=0)
     close_client_port(fleet, primary)
