@@ -53,6 +53,7 @@ def join_cluster(
         server.pubsub,
         health,
         server.sentinel_pubsub,
+        server.aof,
     )
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)

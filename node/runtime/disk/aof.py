@@ -220,7 +220,7 @@ class AppendOnlyFile:
             writer = rewrite.start()
         except OSError as error:
             self.log.warning(f"Can't rewrite append only file in background: {error}")
-            aof.last_rewrite_ok = False
+            aof.rewrite_error = error.strerror or str(error)
             aof.failed_rewrites += 1
             aof.rewrite_scheduled = aof.state is AofMode.WAITING
             return False
@@ -255,7 +255,8 @@ class AppendOnlyFile:
     def _succeeded(self) -> None:
         aof = self.server.aof
         self._end()
-        aof.last_rewrite_ok, aof.failed_rewrites = True, 0
+        aof.rewrite_error = None
+        aof.failed_rewrites = 0
         if not aof.unwritten_bytes:
             aof.write_error = None  # a full sync has dropped the failed write, so no retry would clear this
         self.log.notice("Background AOF rewrite terminated with success")
@@ -265,7 +266,7 @@ class AppendOnlyFile:
     def _failed(self, error: OSError) -> None:
         aof = self.server.aof
         self.log.warning(f"Background AOF rewrite terminated with error: {error}")
-        aof.last_rewrite_ok = False
+        aof.rewrite_error = error.strerror or str(error)
         aof.failed_rewrites += 1
         self._end()
         self._drop_first_increment()

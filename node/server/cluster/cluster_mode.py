@@ -75,6 +75,7 @@ from shoal.node.server.cluster.single_shard.single_shard import SingleShard, che
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.config.config import Config
+from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -126,6 +127,7 @@ class ClusterMode:
         pubsub: PubSub,
         health_check: Callable[[], HealthChanged],
         sentinel_pubsub: PubSub,
+        aof: AofState,
     ) -> None:
         self._context = context
         self.machine = machine
@@ -162,7 +164,7 @@ class ClusterMode:
         """Saves nodes.conf and returns an error text, which is empty on success. The runtime sets it."""
         self.has_obsolete_files = False
         """Whether the data files still have the keys that CLUSTER RESET has deleted."""
-        self._host_problems = HostProblems(context)
+        self._host_problems = HostProblems(context, aof)
         self._health_check = health_check
         self._health = HealthChanged()
         self._last_tick_ms = 0

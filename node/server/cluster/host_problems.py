@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from shoal.cluster.state.history import Kind, Tag, error_tags
+from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.state.context import ServerContext
 
 CLOCK_JUMP_MS = 2000
 
 
 class HostProblems:
-    def __init__(self, context: ServerContext) -> None:
+    def __init__(self, context: ServerContext, aof: AofState) -> None:
         self._context = context
+        self._aof = aof
         self._clock_offset_ms: int | None = None
 
     def check(self, nodes_file_error: str) -> None:
@@ -23,6 +25,8 @@ class HostProblems:
             self._record_disk_error(f"cannot save nodes.conf: {nodes_file_error}")
         if context.gates.aof_error:
             self._record_disk_error(f"cannot write the AOF: {context.gates.aof_error}")
+        if self._aof.state is AofMode.WAITING and not self._aof.last_rewrite_ok:
+            self._record_disk_error(f"cannot create the AOF: {self._aof.rewrite_error}")
         offset_ms = context.bus_ms - context.keyspace.steady_ms
         jump_ms = 0 if self._clock_offset_ms is None else offset_ms - self._clock_offset_ms
         self._clock_offset_ms = offset_ms

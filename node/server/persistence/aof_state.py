@@ -76,7 +76,8 @@ class AofState:
         self.pending_fsyncs = 0
         self.rewriting_since: int | None = None
         self.rewrite_scheduled = False
-        self.last_rewrite_ok = True
+        self.rewrite_error: str | None = None
+        """Why the last rewrite failed."""
         self.last_rewrite_seconds = -1
         self.flush_sleep_seconds = 0.0
         """Set by DEBUG AOF-FLUSH-SLEEP."""
@@ -115,6 +116,10 @@ class AofState:
         if self.is_whole and (appended, offset) != (self.synced, self.synced_offset):
             self.synced, self.synced_offset = appended, offset
             end_waits(self._blocked)
+
+    @property
+    def last_rewrite_ok(self) -> bool:
+        return self.rewrite_error is None
 
     @property
     def is_whole(self) -> bool:
