@@ -131,6 +131,19 @@ def test_a_primary_behind_an_mtu_black_hole_hands_over_within_three_node_timeout
     writers.check(is_durable=True)
 
 
+@pytest.mark.parametrize("durable", [1, 0])
+def test_a_primary_that_sends_but_receives_no_bus_packet_is_replaced(durable):
+    fleet, primary, replica = start("3 1", durable=durable)
+    writers = Writers(fleet)
+    repair = gray_faults.drop_large_packets(primary, inbound=True)
+    fleet.run(3 * TIMEOUT_MS)
+    assert replica.view.myself.is_primary
+    assert accepts_writes(fleet)
+    repair()
+    fleet.settle()
+    writers.check(is_durable=bool(durable))
+
+
 def test_a_replica_that_stalled_long_ago_does_not_hasten_a_handover():
     fleet, primary, replica = start("3 1")
     (spare,) = spares(fleet)

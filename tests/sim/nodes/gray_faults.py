@@ -36,15 +36,19 @@ def break_link(
     return partial(network.stop_refusing, paths)
 
 
-def drop_large_packets(node: Node, port: int) -> Repair:
-    """Imitate an MTU black hole: a connection to this port stalls once the node sends a large packet."""
+def drop_large_packets(node: Node, port: int | None = None, *, inbound: bool = False) -> Repair:
+    """Imitate an MTU black hole: a connection stalls once the node sends a large packet, or is sent one.
+
+    Connecting works. Each bus message is large, because its header has a bitmap of all slots.
+    """
     network = node.network
     on_send = network.on_send
     stalled = []
 
     def stall_if_large(socket, item) -> None:
-        is_large = isinstance(item, bytes) and len(item) > MTU_BYTES
-        if is_large and (socket.host, socket.port) == (node.host, port):
+        is_large = len(item) > MTU_BYTES if isinstance(item, bytes) else hasattr(item, "header")
+        host = socket.peer.host if inbound else socket.host
+        if is_large and host == node.host and port in (None, socket.port):
             socket.is_late = True
             stalled.append(socket)
         on_send(socket, item)
