@@ -63,6 +63,7 @@ async def run_check(
     outages = find_outages(view, states)
     durable = _check_durability(view, states, printer)
     warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, facts.zones)]
+    warnings += _redundancy_warnings(view, states)
     for text in warnings:
         printer.warning(text)
     has_durable_outage = any(each.is_outage for each in durable)
@@ -141,6 +142,14 @@ def _check_conditions(
             show(f"{summary} See shoal why {node.address}")
             found.append({"cause": condition.code, "summary": summary, "advice": condition.remedy})
     return found
+
+
+def _redundancy_warnings(view: Topology, states: InfoByNode) -> Iterator[str]:
+    """Name the failed disks and stalled replicas, which clients may notice only after the next failure."""
+    for node in view.nodes:
+        for condition in reported_conditions(states.get(node.id, {})).values():
+            if condition.reduces_redundancy:
+                yield f"{condition.summary(node.address)} See shoal why {node.address}"
 
 
 def _absences(view: Topology, states: InfoByNode) -> Iterator[str]:

@@ -25,6 +25,7 @@ _COVERED_BY = {
     **dict.fromkeys(
         ["no-term", "stalled-writes", "data-in-doubt", "too-few-replicas", "recovering"], _DURABLE
     ),
+    "writing-aof": _DISK,
     "stalled-replica": _DURABLE,
     "memory-full": {"memory-full"},
     "handoff": {"stalled-migration"},

@@ -278,7 +278,7 @@ def _broken_bus(poll: ClusterPoll, member: Member, peers: list[Member]) -> Findi
         summary = f"{member} is running, but its bus port {port} is blocked."
         advice = (
             f"Allow TCP to port {port} from all nodes. If it is open, check cluster-announce-bus-port, "
-            "tls-cluster and the network between them."
+            "tls-cluster and the network between them, including its MTU."
         )
     evidence = [f"It answers clients, but not the pings of {listing(peers)}", *(note.text for note in errors)]
     nodes = [each.id for each in (member, *peers)]

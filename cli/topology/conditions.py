@@ -18,6 +18,7 @@ InfoByNode = Mapping[str, Mapping[str, str]]
 _FIELDS = ("name", "stops", "text", "cure", "nodes", "slots", "command")
 _CONFIGURED_LIMITS = frozenset({"memory-full", "max-clients", "outside-primary"})
 """With these, a node works as it was set up to."""
+_LOST_REDUNDANCY = frozenset({"hung-disk", "failed-rewrite", "failed-nodes-conf", "stalled-replica"})
 
 
 class Condition(NamedTuple):
@@ -39,6 +40,11 @@ class Condition(NamedTuple):
     @property
     def is_background_only(self) -> bool:
         return self.stops == "upkeep"
+
+    @property
+    def reduces_redundancy(self) -> bool:
+        """Whether it costs a copy of the data or a vote, without stopping clients."""
+        return self.code in _LOST_REDUNDANCY
 
     @property
     def is_outage(self) -> bool:

@@ -98,10 +98,11 @@ def _missing_replicas(view: Topology, states: InfoByNode, node: LiveNode) -> Ite
     state = states[node.id]
     needed = needed_replicas(state)
     replicas = [entry.id for entry in node.view if entry.primary_id == node.id]
+    not_stalled = set(replicas) - nodes_named_by(state, "stalled-replica")
     conditions = reported_conditions(state)
     if state.get("durable_status", "ok") not in ("ok", "recovering") and "no-term" not in conditions:
         yield _no_write_quorum(view, states, node, replicas)
-    elif needed and len(replicas) <= needed:
+    elif needed and len(not_stalled) <= needed:
         add = f"shoal add-node NEW_NODE {node.address} --primary-id {node.address}"
         yield DurableProblem(
             "durable-no-spare",

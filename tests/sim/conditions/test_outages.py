@@ -11,6 +11,7 @@ from tests.sim.conditions.clusters import filled
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import start
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.gray_faults import hang_disk
 from tests.sim.nodes.tool import run_tool
 
 FIRST_KEY = tag_of(0)
@@ -59,6 +60,20 @@ def test_a_shard_that_waits_for_a_replaced_member_fails_check_and_fix_until_the_
     assert document["loses_data"] and root["advice"].index("Start") < root["advice"].index("loses")
     assert run_remedy(fleet, primary) == 0
     assert_serves(fleet)
+
+
+def test_check_passes_but_warns_once_a_spare_has_replaced_a_replica_whose_disk_hangs():
+    fleet = filled(Layout(1, 1), 1, cluster_durable_replicas=1)
+    primary, replica = shard_of(fleet)
+    hang_disk(replica)
+    fleet.ask(primary, "SET", FIRST_KEY, "value")
+    fleet.run(6000)
+    assert len(shard_of(fleet)) == 3
+    status, document = run_tool(fleet, "check")
+    assert status == 0
+    assert any("the disk does not respond" in text for text in document["availability"])
+    assert any("replication makes no progress" in text for text in document["availability"])
+    assert [each["cause"] for each in document["durable"]] == ["durable-no-spare"]
 
 
 def test_the_awaited_member_of_an_earlier_release_comes_from_its_message(monkeypatch):
