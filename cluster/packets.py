@@ -253,7 +253,10 @@ def _record_sender(
     which the node has announced since, because elections rank the replicas by it.
     """
     sender.data_received_ms = context.now_ms
-    sender.reports_cluster_down = not (header.cluster_ok or may_be_cached)
+    if header.cluster_ok or may_be_cached or not context.view.state_ok:
+        sender.down_alone_since_ms = 0
+    elif not sender.down_alone_since_ms:
+        sender.down_alone_since_ms = context.now_ms
     if not may_be_cached or header.replication_offset > sender.replication_offset:
         sender.replication_offset = header.replication_offset
     sender.nofailover = NodeFlag.NOFAILOVER in header.flags

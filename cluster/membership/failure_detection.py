@@ -31,8 +31,10 @@ def timeout_at_ms(context: Context, node: Node) -> int:
     timeout of one millisecond work in Redis and must work here too.
     """
     timeout_ms = max(context.settings.node_timeout_ms, SHORTEST_TIMEOUT_MS)
-    if node.ping_sent_ms and (_is_down_alone(context, node) or _accepts_no_connections(context, node)):
+    if node.ping_sent_ms and _accepts_no_connections(context, node):
         return node.ping_sent_ms + timeout_ms
+    if node.ping_sent_ms and _is_down_alone(context, node):
+        return max(node.ping_sent_ms, node.down_alone_since_ms) + timeout_ms
     return max(node.ping_sent_ms, node.data_received_ms) + timeout_ms
 
 
@@ -41,9 +43,10 @@ def _is_down_alone(context: Context, node: Node) -> bool:
 
     How it arises: the primary can connect and send, but receives no packet, as behind an MTU black hole.
     Why it matters: it hears no majority, so it serves nothing. Yet its packets keep it from timing out.
-    The rule: those packets do not count. Only a PONG shows that it receives ours.
+    The rule: of these packets, only the first extends the timeout. That leaves a node timeout for a healthy
+    primary that has restarted, or that learns of an outage's end later than we do.
     """
-    return node.reports_cluster_down and node.owns_slots and context.view.state_ok
+    return bool(node.down_alone_since_ms) and node.owns_slots and context.view.state_ok
 
 
 def _accepts_no_connections(context: Context, node: Node) -> bool:

@@ -181,8 +181,8 @@ class Node:
     """The node's last PONG, to us or to a node that has gossiped about it."""
     data_received_ms: int = 0
     """The node's last packet with a full header, on any link."""
-    reports_cluster_down: bool = False
-    """Whether that header said so. A busy node's heartbeat, whose header is old, never counts."""
+    down_alone_since_ms: int = 0
+    """Since when its headers have reported the cluster as down while we saw it up, or 0."""
 
     # Failure detection
 
