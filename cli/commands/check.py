@@ -149,7 +149,8 @@ def _redundancy_warnings(view: Topology, states: InfoByNode) -> Iterator[str]:
     for node in view.nodes:
         for condition in reported_conditions(states.get(node.id, {})).values():
             if condition.reduces_redundancy:
-                yield f"{condition.summary(node.address)} See shoal why {node.address}"
+                summary = node.with_addresses(condition.summary(node.address))
+                yield f"{summary} See shoal why {node.address}"
 
 
 def _absences(view: Topology, states: InfoByNode) -> Iterator[str]:

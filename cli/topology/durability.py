@@ -85,8 +85,8 @@ def _waiting_for_term(view: Topology, node: LiveNode, state: Mapping[str, str]) 
     names = ", ".join(sorted(lost or condition.nodes)) or "the other nodes"
     yield DurableProblem(
         "durable-waiting",
-        _with_addresses(node, f"{node.address} {condition.message}."),
-        _with_addresses(node, f"Start or reconnect {names}, with the data files intact."),
+        node.with_addresses(f"{node.address} {condition.message}."),
+        node.with_addresses(f"Start or reconnect {names}, with the data files intact."),
         [node.id, node.entry.primary_id or node.id, *sorted(lost)],
         is_outage=True,
         lost=lost,
@@ -141,7 +141,7 @@ def _no_write_quorum(
         lost = down
     return DurableProblem(
         "durable-no-replicas",
-        _with_addresses(node, " ".join(sentences)),
+        node.with_addresses(" ".join(sentences)),
         advice,
         [node.id, *sorted(down | lost)],
         is_outage=True,
@@ -153,14 +153,6 @@ def _no_write_quorum(
 def _lost_fencing_voters(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
     """Return the voters that are down, if too few are left to save the table that fences stale nodes."""
     return down_among(view, nodes_named_by(state, "no-record-quorum"))
-
-
-def _with_addresses(viewer: LiveNode, text: str) -> str:
-    """Replace the IDs in a text with the addresses that a node has for them."""
-    for entry in viewer.view:
-        if entry.is_addressable:
-            text = text.replace(entry.id, str(entry.address))
-    return text
 
 
 def durable_replicas(replicas: int) -> int:

@@ -269,6 +269,13 @@ class LiveNode:
     def has_whole_databases(self) -> bool:
         return self.cluster_info.get("cluster_whole_databases") == "1"
 
+    def with_addresses(self, text: str) -> str:
+        """Replace the node IDs in a text with the addresses that this node has for them."""
+        for entry in self.view:
+            if entry.is_addressable:
+                text = text.replace(entry.id, str(entry.address))
+        return text
+
     def listed_ids(self, name: str) -> frozenset[str]:
         """The node ids in a field of CLUSTER INFO."""
         return frozenset(filter(_is_node_id, self.cluster_info.get(name, "").split(",")))

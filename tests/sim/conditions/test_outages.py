@@ -72,7 +72,7 @@ def test_check_passes_but_warns_once_a_spare_has_replaced_a_replica_whose_disk_h
     status, document = run_tool(fleet, "check")
     assert status == 0
     assert any("the disk does not respond" in text for text in document["availability"])
-    assert any("replication makes no progress" in text for text in document["availability"])
+    assert any(f"no progress to {replica.host}:" in text for text in document["availability"])
     assert [each["cause"] for each in document["durable"]] == ["durable-no-spare"]
 
 
