@@ -80,7 +80,9 @@ class Worker:
                 self.finish_job_within(2 * self._timeout_ms)
 
         def keep_alive() -> None:
-            if pop.ended_ms is None and process.is_alive:
+            # The node may have restarted in time to accept the connection.
+            is_accepted = client.socket.peer in world.network.sockets
+            if pop.ended_ms is None and (process.is_alive or is_accepted):
                 world.scheduler.after(self._timeout_ms, keep_alive)
             elif pop.ended_ms is None:
                 client.socket.close()
