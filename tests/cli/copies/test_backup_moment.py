@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from shoal.cli import backup_moment
+from shoal.cli.network.client import Client
 from shoal.cli.network.snapshot_download import receive_beginning, request_snapshot, write_snapshot
 from tests.cli.conftest import shoal, shoal_process
 from tests.patience import DEADLINE_SECONDS
@@ -240,11 +241,13 @@ def test_a_snapshot_that_began_before_the_pause_is_not_used(command, reader, tmp
     """Another client's snapshot starts just after the check for one, and the server shares it."""
     directives = ("--repl-diskless-sync", "no", "--save", "", "--cluster-node-timeout", "300000")
     with running_cluster(tmp_path, 3, 0, *directives, command=command) as nodes, ExitStack() as other:
-        first, wait_until_idle, started = nodes[0], backup_moment._wait_until_idle, []
+        first = nodes[0]
+        call = Client.call
+        started = []
 
-        async def wait_and_start_another(sources, printer):
-            await wait_until_idle(sources, printer)
-            if not started:
+        async def call_and_start_another(client, *command, **options):
+            reply = await call(client, *command, **options)
+            if command == ("INFO", "persistence") and client.address.port == first.port and not started:
                 first.ask("CONFIG", "SET", "rdb-key-save-delay", 900_000)
                 replica = other.enter_context(connect(first.port))
                 replica.sendall(b"REPLCONF capa eof rdb-only 1\r\n")
@@ -254,9 +257,10 @@ def test_a_snapshot_that_began_before_the_pause_is_not_used(command, reader, tmp
                 increment(nodes)
                 increment(nodes)
                 started.append(replica)
+            return reply
 
         increment(nodes)
-        monkeypatch.setattr(backup_moment, "_wait_until_idle", wait_and_start_another)
+        monkeypatch.setattr(Client, "call", call_and_start_another)
         done = shoal("backup", first.address, tmp_path / "backup")
         assert (done.status, "WARNING" in done.out) == (0, False), done.out + done.err
     assert saved_counters(reader, tmp_path / "backup") == [3, 3, 3]

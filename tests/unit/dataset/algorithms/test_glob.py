@@ -5,6 +5,7 @@ from __future__ import annotations
 import tracemalloc
 import weakref
 from collections.abc import Iterator
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -146,8 +147,13 @@ def test_a_cached_pattern_does_not_keep_the_masks_of_a_huge_piece() -> None:
         tracemalloc.stop()
 
 
-def test_a_pattern_longer_than_the_text_is_never_compiled() -> None:
-    assert not glob_match(b"[a-z]*" * 20_000, b"a" * 10_000)
+def test_a_text_shorter_than_the_pattern_is_rejected_without_a_search() -> None:
+    matches = glob.compile_glob(b"*" + b"[a-z]" * 2000 + b"*")
+    too_short = mock.MagicMock(spec=bytes)
+    too_short.__len__.return_value = 1999
+    assert not matches(too_short)
+    assert too_short.mock_calls == [mock.call.__len__()]
+    assert matches(b"a" * 2000)
 
 
 @pytest.fixture(scope="module")

@@ -40,11 +40,12 @@ def test_a_new_delivery_does_not_change_a_copy_which_keeps_the_order_of_deliveri
     assert list(copy.by_delivery()) == [1, 2, 0]
 
 
-def test_a_consumer_that_is_being_read_survives_a_lookup_that_copies_it():
+def test_a_shared_consumer_that_is_being_read_survives_a_change_to_its_group():
     group = group_with(3).copy()
     reading = group.by_name()
     consumer = next(reading)
-    assert group.consumers[b"one"] is not consumer
+    assert group.forget(1)
+    assert list(group.consumers[b"one"].pending) == [0, 2]
     assert list(consumer.pending) == [0, 1, 2]
 
 
