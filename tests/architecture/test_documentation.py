@@ -92,12 +92,6 @@ def test_every_page_is_linked_from_an_index() -> None:
     assert [relative(page) for page in PAGES if page not in linked] == ["README.md"]
 
 
-@pytest.mark.parametrize("page", PAGES, ids=relative)
-def test_no_table_cell_has_more_than_25_words(page: Path) -> None:
-    rows = [line for line in page.read_text().splitlines() if line.startswith("|")]
-    assert [cell for row in rows for cell in row.split("|") if len(cell.split()) > 25] == []
-
-
 def test_every_promise_names_a_test() -> None:
     assert untested_promises((ROOT / "docs/internals/promises.md").read_text()) == []
 

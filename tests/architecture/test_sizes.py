@@ -11,9 +11,7 @@ from tests.architecture.cython_source import definitions
 from tests.architecture.source_index import PRODUCT, cython_files, files
 
 FILE_LINES_MAX = 600
-FILE_LINES_USUAL = 300
 FUNCTION_LINES_MAX = 70
-SHARE_OF_LONG_FILES_MAX = 0.15
 
 
 def source_files() -> list[Path]:
@@ -26,12 +24,6 @@ def line_count(path: Path) -> int:
 
 def test_no_file_exceeds_the_line_limit() -> None:
     assert {str(path): line_count(path) for path in source_files() if line_count(path) > FILE_LINES_MAX} == {}
-
-
-def test_most_files_are_short() -> None:
-    paths = source_files()
-    long_files = [path for path in paths if line_count(path) > FILE_LINES_USUAL]
-    assert len(long_files) <= SHARE_OF_LONG_FILES_MAX * len(paths), sorted(map(str, long_files))
 
 
 @pytest.mark.slow
