@@ -1,11 +1,12 @@
 """Runs the checks and the tests.
 
-    python -m tests              the quick tests
-    python -m tests lint         style, types and import contracts
-    python -m tests rest         all other tests, more simulations, and passes in other modes
-    python -m tests long         all of the above
-    python -m tests -k routing   pytest with these arguments
-    python -m tests only pure    the stages with these names
+    python -m tests                   the quick tests
+    python -m tests lint              style, types and import contracts
+    python -m tests rest              all other tests, more simulations, and passes in other modes
+    python -m tests long              all of the above
+    python -m tests -k routing        pytest with these arguments
+    python -m tests only pure         the stages with these names; `seeds` stands for all long simulations
+    python -m tests rest except pure  `rest` without the stages with these names
 
 The quick tests need the extra `quick`, and the others `dev`: pip install -e '.[dev]' -c constraints.txt
 
@@ -35,8 +36,11 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from enum import IntEnum
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO
 
 from shoal.node import implementation
 from tests import checkout, selection
@@ -54,6 +58,7 @@ WAITING = tuple(
     f"tests/{name}" for name in ("cli", "clients", "embedded", "observing", "processes", "torture")
 )
 """These mostly wait for real nodes, so they get many workers. The others compute in the gaps."""
+ARCHITECTURE = "tests/architecture"
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
@@ -90,17 +95,25 @@ PLAIN_MODE_TESTS = (
     "tests/differential/test_blocking.py::test_clients_blocked_on_several_keys_are_served_as_in_redis",
 )
 """The differential tests in which a plain port does more than pass bytes on."""
-BACKGROUND = ("nice", "-n", "5")
-"""Checks that only compute fill the gaps in which the tests wait, and give way to the tests' nodes."""
+
+
+class Lane(IntEnum):
+    """The stages of a lane run in turn, and the lanes run side by side. The value is the lane's niceness."""
+
+    FOREGROUND = 0
+    BACKGROUND = 5
+    """For checks that mostly compute. They give way to real nodes, but their own time limits still hold."""
+    IDLE = 19
+    """For simulations, which have no time limit. They take the CPU time that the other lanes leave."""
 
 
 @dataclass(frozen=True)
 class Stage:
-    """One run of Python. The stages in the background run one after the other, beside the others."""
+    """One run of Python."""
 
     arguments: Sequence[str]
     variables: dict[str, str] = field(default_factory=dict)
-    in_background: bool = False
+    lane: Lane = Lane.FOREGROUND
 
 
 @dataclass(frozen=True)
@@ -108,9 +121,12 @@ class Outcome:
     name: str
     status: int
     seconds: float
+    cpu_seconds: float
+    """Includes every descendant that its parent has waited for."""
 
     def __str__(self) -> str:
-        return f"== {self.name}: {f'exit {self.status}' if self.status else 'ok'}, {self.seconds:.1f} s"
+        verdict = f"exit {self.status}" if self.status else "ok"
+        return f"== {self.name}: {verdict}, {self.seconds:.1f} s, CPU {self.cpu_seconds:.1f} s"
 
 
 Stages = dict[str, Stage]
@@ -118,7 +134,7 @@ Stages = dict[str, Stage]
 STATIC_CHECKS = {
     "ruff": Stage(("-m", "ruff", "check", ".")),
     "format": Stage(("-m", "ruff", "format", "--check", ".")),
-    "mypy": Stage(("-m", "mypy"), in_background=True),
+    "mypy": Stage(("-m", "mypy"), lane=Lane.BACKGROUND),
     "imports": Stage(("-c", LINT_IMPORTS)),
     "cython-lint": Stage(("-m", "tests.lint_cython")),
 }
@@ -139,35 +155,50 @@ def runs_pure() -> bool:
 def quick_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
     return {
-        "simulator": _simulator(0, SEEDS),
+        "simulator": _simulator(0, SEEDS, Lane.BACKGROUND),
         "pytest": Stage((*pytest, "-n", "3", *BY_FILE, "--durations=10", "-m", selection.QUICK)),
     }
 
 
 def remaining_stages(pytest: Sequence[str]) -> Stages:
-    """What the long run adds. `processes` and `slow` have each test that is not quick, once."""
+    """What the long run adds.
+
+    `architecture`, `processes` and `slow` have each test that is not quick, once. `architecture` also has
+    the quick tests of its folder, so that CI can check all rules before it starts anything long.
+    """
     rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
+    in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, *WAITING)]
     stages = {
+        "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
         "processes": Stage((*rest, "-n", "5", *WAITING)),
-        "slow": Stage((*rest, "-n", "2", *(f"--ignore={path}" for path in WAITING)), in_background=True),
+        "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
         "plain-seeds": Stage(
-            ("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), in_background=True
+            ("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), lane=Lane.IDLE
         ),
-        "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
+        "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}, Lane.BACKGROUND),
     }
     if sys.platform == "linux":
         stand_in = str(ROOT / "tests/without_linux")
         stages["without-linux"] = Stage((*pytest, *WITHOUT_LINUX_TESTS), {"PYTHONPATH": stand_in})
     if not runs_pure():
-        stages["pure"] = Stage((*pytest, *PURE_TESTS), {"SHOAL_PURE": "1"})
-        stages["pure-seeds"] = Stage(_simulator(0, SEEDS).arguments, {"SHOAL_PURE": "1"})
+        stages |= _pure_stages(pytest)
     return stages
 
 
-def _simulator(first: int, count: int) -> Stage:
-    return Stage(("-m", "tests.sim", "--start", str(first), "--seeds", str(count)), in_background=True)
+def _pure_stages(pytest: Sequence[str]) -> Stages:
+    """The pass in pure Python. A quick run without a compiler includes `pure-quick` and `pure-seeds`."""
+    pure = {"SHOAL_PURE": "1"}
+    return {
+        "pure": Stage((*pytest, *PURE_TESTS, "-m", selection.REST), pure, Lane.BACKGROUND),
+        "pure-quick": Stage((*pytest, *PURE_TESTS, "-m", selection.QUICK), pure, Lane.BACKGROUND),
+        "pure-seeds": Stage(_simulator(0, SEEDS).arguments, pure, Lane.BACKGROUND),
+    }
+
+
+def _simulator(first: int, count: int, lane: Lane = Lane.IDLE) -> Stage:
+    return Stage(("-m", "tests.sim", "--start", str(first), "--seeds", str(count)), lane=lane)
 
 
 def first_new_seed(root: Path) -> int:
@@ -199,20 +230,30 @@ def chosen_stages(arguments: list[str], seed: str) -> Stages:
             return STATIC_CHECKS
         case ["rest"]:
             return remaining_stages(pytest)
+        case ["rest", "except", *names]:
+            stages = remaining_stages(pytest)
+            excepted = _named_stages(names, stages)
+            return {name: stage for name, stage in stages.items() if name not in excepted}
         case ["long"]:
             return STATIC_CHECKS | quick_stages(pytest) | remaining_stages(pytest)
         case ["only", *names]:
-            stages = chosen_stages(["long"], seed)
-            if not names or not stages.keys() >= set(names):
-                raise SystemExit(f"Name some of these stages: {' '.join(stages)}")
-            return {name: stages[name] for name in names}
+            return _named_stages(names, chosen_stages(["long"], seed))
         case ["quick", *more]:
             arguments = ["-m", selection.QUICK, *more]
     return {"pytest": Stage((*pytest, *arguments))}
 
 
+def _named_stages(names: list[str], stages: Stages) -> Stages:
+    """The stages with these names. `seeds` stands for all of the idle lane."""
+    groups = {name: [name] for name in stages}
+    groups["seeds"] = [name for name, stage in stages.items() if stage.lane is Lane.IDLE]
+    if not names or not groups.keys() >= set(names):
+        raise SystemExit(f"Name some of these stages: {' '.join(groups)}")
+    return {member: stages[member] for name in names for member in groups[name]}
+
+
 def chosen_seed(arguments: list[str]) -> str:
-    explores = arguments in (["rest"], ["long"])
+    explores = arguments[:1] in (["rest"], ["long"])
     default = str(random.randrange(2, 1 << 32)) if explores else selection.SEED
     return os.environ.get("SHOAL_TEST_SEED") or default
 
@@ -237,11 +278,16 @@ def main(arguments: list[str]) -> int:
     elif implementation.FALLBACK_REASON and _run("build", Stage(BUILD)).status:
         print("FAILED: build. To test only the pure Python version, set SHOAL_PURE=1.")
         return 1
-    with ThreadPoolExecutor(1) as background:
-        later = [background.submit(_run_buffered, *each) for each in stages.items() if each[1].in_background]
+    with ThreadPoolExecutor(1) as background, ThreadPoolExecutor(1) as idle:
+        threads = {Lane.BACKGROUND: background, Lane.IDLE: idle}
+        later = [
+            threads[stage.lane].submit(_run_buffered, name, stage)
+            for name, stage in stages.items()
+            if stage.lane in threads
+        ]
         if arguments in ([], ["long"]):
             _compile_tests()
-        outcomes = [_run(name, stage) for name, stage in stages.items() if not stage.in_background]
+        outcomes = [_run(name, stage) for name, stage in stages.items() if stage.lane is Lane.FOREGROUND]
         outcomes += [each.result() for each in later]
     print("\n== summary", *outcomes, sep="\n")
     failed = [outcome.name for outcome in outcomes if outcome.status]
@@ -264,27 +310,29 @@ def _compile_tests() -> None:
 
 def _run(name: str, stage: Stage) -> Outcome:
     print(f"== {name}", flush=True)
-    started = time.monotonic()
-    done = subprocess.run([sys.executable, *stage.arguments], cwd=ROOT, env=os.environ | stage.variables)
-    print(outcome := Outcome(name, done.returncode, time.monotonic() - started), flush=True)
+    outcome = measure(name, stage)
+    print(outcome, flush=True)
     return outcome
 
 
 def _run_buffered(name: str, stage: Stage) -> Outcome:
-    """Like `_run`, but at a low priority, and print all output at the end."""
-    started = time.monotonic()
-    done = subprocess.run(
-        [*BACKGROUND, sys.executable, *stage.arguments],
-        cwd=ROOT,
-        env=os.environ | stage.variables,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        check=False,
-    )
-    outcome = Outcome(name, done.returncode, time.monotonic() - started)
-    print(f"\n== {name}\n{done.stdout}{outcome}", flush=True)
+    """Like `_run`, but print all output at the end, so that it does not mix with that of another lane."""
+    with TemporaryFile("w+", errors="replace") as output:
+        outcome = measure(name, stage, output)
+        output.seek(0)
+        print(f"\n== {name}\n{output.read()}{outcome}", flush=True)
     return outcome
+
+
+def measure(name: str, stage: Stage, output: IO[str] | None = None) -> Outcome:
+    """Run a stage at its lane's priority. `wait4` tells its CPU time apart from that of the other lanes."""
+    command = ["nice", "-n", str(stage.lane.value), sys.executable, *stage.arguments]
+    variables = os.environ | stage.variables
+    started = time.monotonic()
+    with subprocess.Popen(command, cwd=ROOT, env=variables, stdout=output, stderr=output) as process:
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+    return Outcome(name, process.returncode, time.monotonic() - started, usage.ru_utime + usage.ru_stime)
 
 
 if __name__ == "__main__":

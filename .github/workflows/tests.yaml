@@ -27,13 +27,14 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: pip install -e '.[all]' -c constraints.txt
+      - run: python -m tests lint
+      - run: env -u CI python -m tests only architecture
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
-      - run: env -u CI python -m tests
-      - if: ${{ !cancelled() }}
-        run: python -m tests lint
-      - if: ${{ !cancelled() }}
-        run: env -u CI python -m tests rest
-      - if: ${{ !cancelled() }}
+      - id: quick
+        run: env -u CI python -m tests
+      - if: ${{ !cancelled() && steps.quick.outcome != 'skipped' }}
+        run: env -u CI python -m tests rest except architecture
+      - if: ${{ !cancelled() && steps.quick.outcome != 'skipped' }}
         run: |
           pip wheel --no-deps --wheel-dir dist .
           python -m tests.installed dist/*.whl ${{ matrix.python == '3.11' && 'lowest' || 'newest' }}

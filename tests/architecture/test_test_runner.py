@@ -53,7 +53,9 @@ def selected_by(stage):
 
 @pytest.mark.processes
 def test_each_test_is_either_in_the_quick_run_or_in_the_rest():
-    quick, rest = selected_by("pytest"), selected_by("processes") + selected_by("slow")
+    quick = selected_by("pytest")
+    architecture = set(selected_by("architecture")) - set(quick)
+    rest = [*architecture, *selected_by("processes"), *selected_by("slow")]
     assert quick and rest and sorted(quick + rest) == collected("-m", "pytest", "tests")
 
 
@@ -116,9 +118,27 @@ def test_without_git_they_follow_from_the_sources(tmp_path, monkeypatch):
     assert runner.first_new_seed(tmp_path) != first
 
 
-def test_an_unknown_stage_is_an_error():
+@pytest.mark.parametrize("command", [["only"], ["rest", "except"]])
+def test_an_unknown_stage_is_an_error(command):
     with pytest.raises(SystemExit, match="new-seeds"):
-        runner.chosen_stages(["only", "simulater"], "1")
+        runner.chosen_stages([*command, "simulater"], "1")
+
+
+def test_only_and_except_divide_the_rest_between_them():
+    named = runner.chosen_stages(["only", "slow", "seeds"], "1")
+    others = runner.chosen_stages(["rest", "except", "slow", "seeds"], "1")
+    assert named.keys() >= {"slow", "new-seeds", "more-seeds", "plain-seeds"}
+    assert named | others == runner.chosen_stages(["rest"], "1")
+    assert not named.keys() & others.keys()
+
+
+@pytest.mark.processes
+def test_a_stage_reports_its_status_and_the_cpu_time_of_its_children():
+    child = "import time\nwhile time.process_time() < 0.5: pass"
+    parent = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}]); sys.exit(3)"
+    outcome = runner.measure("busy", runner.Stage(("-c", parent)))
+    assert outcome.status == 3
+    assert outcome.cpu_seconds >= 0.49
 
 
 @pytest.mark.parametrize(("in_ci", "is_pure"), [("", True), ("true", False)])
