@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from tests.sim.bugs import MAX_SEEDS, bugs_of
 from tests.sim.options import DEFAULT_SECONDS, LASTING_FAULTS, STORIES
-from tests.sim.presets import PRESETS, VARIANTS
+from tests.sim.presets import COVERAGE_REPORTS, PRESETS, VARIANTS
 from tests.sim.runs import Result, Settings, find_bug, prepare_worker
 
 FEATURES = {
@@ -64,7 +64,7 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
-def summarize(results: Iterable[Result]) -> int:
+def summarize(results: Iterable[Result], preset: str = "") -> int:
     """Print the violations as they occur, and the totals at the end or after an interrupt."""
     default, durable, is_interrupted = Counter(), Counter(), False
     try:
@@ -80,10 +80,12 @@ def summarize(results: Iterable[Result]) -> int:
     finally:
         total = default + durable
         print(f"{'':34}{'default':>12}{'durable':>12}{'total':>12}")
-        others = sorted(total, key=lambda row: (not row.startswith("lost"), row.startswith("CPU"), row))
+        rows = [row for row in total if isinstance(row, str)]  # the other counts are for a coverage report
+        others = sorted(rows, key=lambda row: (not row.startswith("lost"), row.startswith("CPU"), row))
         for row in dict.fromkeys([*FIRST_ROWS, *others]):
             print(f"{row:34}{default[row]:12,}{durable[row]:12,}{total[row]:12,}", flush=True)
-    return 130 if is_interrupted else int(total["violations"] > 0)
+    is_covered = preset not in COVERAGE_REPORTS or COVERAGE_REPORTS[preset](total)
+    return 130 if is_interrupted else int(total["violations"] > 0 or not is_covered)
 
 
 def find_bugs(pool: Executor, settings: Settings) -> int:
@@ -119,7 +121,8 @@ def main() -> int:
     try:
         if arguments.find_bugs:
             return find_bugs(pool, settings)
-        return summarize(pool.map(settings.run, range(arguments.start, arguments.start + arguments.seeds)))
+        seeds = range(arguments.start, arguments.start + arguments.seeds)
+        return summarize(pool.map(settings.run, seeds), arguments.preset)
     finally:
         pool.shutdown(cancel_futures=True)
 

@@ -9,6 +9,8 @@ from tests.sim.absences.trial import Absence
 from tests.sim.layout_runs import trial as bootstrap
 from tests.sim.migration import trial as migration
 from tests.sim.plain import trial as plain
+from tests.sim.planned import trial as planned
+from tests.sim.planned.coverage import report_coverage
 
 
 @cache
@@ -30,6 +32,9 @@ PRESETS = {
     "migration": _migration,
     "absence": lambda seed, only, is_durable: Absence.at_random(seed),
     "episodes": lambda seed, only, is_durable: plain.Trial(seed, only),
+    "planned": lambda seed, only, is_durable: planned.Trial(seed, is_durable=is_durable),
 }
 """Each returns a trial, which has a `cluster` and can `run`."""
 VARIANTS = {"migration": migration.FAULTS, "episodes": plain.EPISODES}
+COVERAGE_REPORTS = {"planned": report_coverage}
+"""Each prints what the seeds have reached, from their counts, and returns whether that is enough."""

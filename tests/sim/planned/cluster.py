@@ -1,0 +1,134 @@
+"""The machines of a run, and what an operator can see of them. A stopped node shows its last state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NoReturn
+
+from tests.sim.checkers import Violation
+from tests.sim.checkers.datasets import owns
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.node import Ending, Node
+from tests.sim.planned.options import Options
+
+
+class Machine(Node):
+    """It restarts with its latest persistence settings, as after CONFIG REWRITE."""
+
+    started_ms = 0
+
+    def start(self) -> None:
+        if self.started_ms:
+            self._directives["appendonly"] = self.server.config.appendonly
+        self.started_ms = self.network.scheduler.now
+        super().start()
+
+
+class PlannedCluster(Cluster):
+    def __init__(self, seed: int, options: Options) -> None:
+        super().__init__(seed, replicas=(), **options.directives)
+        self.options = options
+        self.network.max_delay_ms = options.max_delay_ms
+        self.schedule: list[str] = []
+        """The operations so far, for the report of a failure."""
+        self.leaving: list[Node] = []
+        """The nodes for which `shoal del-node` has been run."""
+        self.removed: list[Node] = []
+        """Those that it has removed. They still run if it has reset them."""
+        self.after_change: list[Callable[[Node], None]] = []
+        """Called after each turn of a node, and after its exit."""
+        self.on_exit: list[Callable[[Node], None]] = []
+        self.violation: Violation | None = None
+        """The first one. The runner of a tool drops an exception that follows an interrupt."""
+
+    def form(self) -> None:
+        self.shards = [
+            [self.add_node(f"10.0.{shard}.{member}") for member in range(1 + size)]
+            for shard, size in enumerate(self.options.replicas)
+        ]
+        self._form(self.options.slot_counts)
+
+    def add_node(self, host: str = "") -> Node:
+        host = host or f"10.0.9.{len(self.nodes)}"
+        node = Machine(self.network, self.rng, host, self.log, **self._directives)
+        node.storage.latency_ms = self.options.disk_latency_ms
+        node.after_turn = self._changed
+        node.on_end = self._ended
+        self.nodes.append(node)
+        node.start()
+        return node
+
+    def _changed(self, node: Node) -> None:
+        for observer in self.after_change:
+            observer(node)
+
+    def _ended(self, node: Node, ending: Ending) -> None:
+        if ending is not Ending.SHUTDOWN:
+            self.fail(f"{node} {ending.value}")
+        self.record(f"({node} has exited)")
+        for observer in self.on_exit:
+            observer(node)
+        self._changed(node)
+
+    def note(self, text: str) -> None:
+        """Add a line to the trace."""
+        self.log.append(f"{self.scheduler.now} {text}")
+
+    def record(self, text: str) -> None:
+        """Add a line to the schedule and to the trace."""
+        self.schedule.append(f"{self.scheduler.now} {text}")
+        self.note(f"=== {text}")
+
+    def fail(self, problem: str) -> NoReturn:
+        self.violation = self.violation or Violation(problem)
+        raise self.violation
+
+    # --- looking inside ----------------------------------------------------------------------------
+
+    @property
+    def members(self) -> list[Node]:
+        return [node for node in self.nodes if node not in self.removed]
+
+    @property
+    def primaries(self) -> list[Node]:
+        """The running members that take themselves for primaries of the cluster."""
+        running = [node for node in self.members if node.is_alive and len(node.view.nodes) > 1]
+        return [node for node in running if node.view.myself.is_primary]
+
+    def shard_of(self, node: Node) -> list[Node]:
+        shard_id = node.view.myself.shard_id
+        return [each for each in self.members if each.view.myself.shard_id == shard_id]
+
+    def replicas_of(self, primary: Node) -> list[Node]:
+        followed = {node: node.view.myself.primary for node in self.members}
+        return [node for node, known in followed.items() if known is not None and known.id == primary.id]
+
+    def neighbors_of(self, node: Node) -> list[Node]:
+        """The node, its shard, and the shards with which it exchanges slots."""
+        view = node.view
+        partners = [*view.migrating.values(), *view.importing.values()]
+        shard_ids = {known.shard_id for known in (view.myself, *partners)}
+        shard_ids.update(handoff.peer_shard for handoff in view.handoffs.values())
+        return [each for each in self.nodes if each.view.myself.shard_id in shard_ids]
+
+    def latest_owner(self, slot: int) -> Node | None:
+        """The member that claims the slot with the greatest epoch, running or not."""
+        claimants = [node for node in self.members if owns(node, slot)]
+        return max(claimants, key=lambda node: node.view.myself.config_epoch, default=None)
+
+    def busy_slots_of(self, node: Node) -> list[int]:
+        """The slots of the node's shard that clients use."""
+        slots = node.view.myself.shard_primary.slot_bits
+        return [slot for slot in self.options.busy_slots if slots >> slot & 1]
+
+    def is_moving(self, slot: int) -> bool:
+        views = [node.view for node in self.members]
+        if any(slot in view.migrating or slot in view.importing for view in views):
+            return True
+        return any(handoff.slots >> slot & 1 for view in views for handoff in view.handoffs.values())
+
+
+def describe(node: Node) -> str:
+    """The node's name and role, for the schedule."""
+    primary = node.view.myself.primary
+    return f"{node} (primary)" if primary is None else f"{node} (replica of {primary.ip})"
