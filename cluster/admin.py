@@ -31,6 +31,8 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.health import copy_status
+from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.machine_context import MachineContext
@@ -276,7 +278,8 @@ def _failover(context: LayoutContext, mode: FailoverMode) -> None:
         raise AdminError("I'm a replica but my master is unknown to me")
     if context.lacks_durable_directive:
         raise AdminError(f"I can't take over: {missing_directive.LACKS_DIRECTIVE}")
-    if not context.has_shard_data and mode is not FailoverMode.TAKEOVER:
+    takeover = Takeover.WITHOUT_VOTES if mode is FailoverMode.TAKEOVER else Takeover.MANUAL
+    if not copy_status.may_lead(context, takeover):
         raise AdminError("I don't have my master's data yet, please wait for the first synchronization")
     is_reachable = primary.connected and context.primary_link_up and not primary.fail
     if mode is FailoverMode.NORMAL and not is_reachable:

@@ -69,7 +69,7 @@ from shoal.cluster.failover import (
     shard_data,
     successors,
 )
-from shoal.cluster.health import cluster_state, data_age, replica_progress, reports
+from shoal.cluster.health import cluster_state, copy_status, data_age, replica_progress, reports
 from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
@@ -175,7 +175,10 @@ class ClusterMachine:
     @property
     def has_outdated_copy(self) -> bool:
         """Whether this replica has its shard's data, but too old for an automatic failover."""
-        return self.has_shard_data and data_age.reason_too_old(self._context) is not None
+        context = self._context
+        return self.has_shard_data and not copy_status.may_lead(
+            context, copy_status.kind_of_election(context)
+        )
 
     @property
     def has_data_of_another_shard(self) -> bool:

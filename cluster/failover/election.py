@@ -12,7 +12,8 @@ from shoal.cluster.durable import missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import data_age, replica_progress
+from shoal.cluster.health import copy_status, replica_progress
+from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
 from shoal.cluster.slot_owners.context import Promotion
@@ -151,13 +152,19 @@ def _reason_ineligible(context: Context) -> str | None:
         return "this replica is configured not to fail over"
     if reason := _reason_bound(context):
         return reason
-    if context.durable_state is not None and (
-        context.durable_state.marker is not None or terms.is_primary_behind(context)
-    ):
-        return None  # the shard's other nodes will tell whether our data is recent enough
-    if not context.has_shard_data:
-        return "this replica does not have its primary's data yet"
-    return None if old_files.must_be_replaced(context.myself.primary) else data_age.reason_too_old(context)
+    if not copy_status.may_lead(context, _kind_of_election(context)):
+        return copy_status.of(context).value
+    return None
+
+
+def _kind_of_election(context: Context) -> Takeover:
+    """Return the kind of election that this replica would run, also against a live but stale primary."""
+    kind = copy_status.kind_of_election(context)
+    if terms.is_primary_behind(context):
+        return Takeover.DURABLE_ELECTION
+    if kind is Takeover.ELECTION and old_files.must_be_replaced(context.myself.primary):
+        return Takeover.UNCHECKED_ELECTION
+    return kind
 
 
 def vote_wait_ms(context: Context) -> int:
@@ -335,7 +342,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     was_chosen_by_primary = is_forced and primary.has_declared_own_failure
     if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
         context.broadcast(Fail(context.header(), primary.id))
-    election.needs_check = not is_forced and data_age.needs_check(context)
+    election.needs_check = not is_forced and copy_status.needs_check(context)
     flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
     if not election.needs_check:
         flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves

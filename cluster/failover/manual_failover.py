@@ -11,7 +11,8 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, ManualFailoverStart, MessageFlag
 from shoal.cluster.effects import Level, PauseWrites
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import data_age, reports
+from shoal.cluster.health import copy_status, reports
+from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.membership import pings
 from shoal.cluster.state.context import Context, Election, ManualFailover, name_of
 from shoal.cluster.state.health import Health, MessageKind
@@ -68,7 +69,8 @@ def take_over_if_safe(context: FailoverContext, *, force: bool) -> None:
         return
     is_durable = context.durable_state is not None and context.durable_state.marker is not None
     may_force = is_durable or context.myself.primary.has_declared_own_failure
-    may_lead = context.has_shard_data and not (context.lacks_durable_directive or context.myself.nofailover)
+    is_excluded = context.lacks_durable_directive or context.myself.nofailover
+    may_lead = copy_status.may_lead(context, Takeover.MANUAL) and not is_excluded
     loses_no_write = may_force if force else (context.primary_link_up or _needs_no_link(context))
     if may_lead and loses_no_write:
         _record_fault(context, context.myself.primary)
@@ -85,7 +87,7 @@ def _needs_no_link(context: FailoverContext) -> bool:
     """
     is_cut_off = reports.health_of(context, context.myself.shard_primary) is Health.CUT_OFF
     is_current = context.primary_last_seen_ms is not None and context.offset >= context.announced_offset
-    return is_cut_off and is_current and not context.is_durable and not data_age.needs_check(context)
+    return is_cut_off and is_current and not context.is_durable and not copy_status.needs_check(context)
 
 
 def _record_fault(context: Context, primary: Node) -> None:

@@ -33,8 +33,6 @@ from shoal.cluster.state.node import Node
 MAXIMUM_STEP_MS = 1000
 """A longer gap between two ticks means that this process was suspended, and has seen nothing."""
 
-TOO_OLD = "disconnected from the primary for longer than allowed"
-
 
 def _limit_ms(context: Context) -> int:
     """Return how long a replica may be out of sync before it is outdated.
@@ -251,31 +249,10 @@ def _refresh_offset(context: Context) -> None:
 # The candidate
 
 
-def needs_check(context: Context) -> bool:
-    """Whether this replica's own clock cannot show that its data is recent.
-
-    Age does not matter if the primary has restarted with no or old data, or in durable mode.
-    """
-    primary = context.myself.primary
+def was_in_sync_lately(context: Context) -> bool:
+    """Whether this replica's own clock shows that its data is recent."""
     seen_ms = context.primary_last_seen_ms
-    if not context.settings.replica_validity_factor or (
-        primary is not None and primary.has_declared_own_failure
-    ):
-        return False
-    if context.durable_state is not None and context.durable_state.marker is not None:
-        return False
-    return context.myself.is_outdated or seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
-
-
-def reason_too_old(context: Context) -> str | None:
-    """Explain why this replica's data is too old for an election, or return None."""
-    if not needs_check(context):
-        return None
-    if context.myself.is_outdated:
-        return TOO_OLD
-    if not context.view.is_majority_where(lambda node: node.is_myself or node.tracks_data_age):
-        return f"{TOO_OLD}, and too few voters can tell whether it has missed writes"
-    return None
+    return seen_ms is not None and context.now_ms - seen_ms <= _limit_ms(context)
 
 
 # The voter

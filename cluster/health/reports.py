@@ -13,6 +13,8 @@ from contextlib import suppress
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.exchange import REPEAT_MS
+from shoal.cluster.health import copy_status
+from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.settings import DEFAULT_PRIORITY
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MODULE_ID, Health, HealthReport, MessageKind
@@ -49,12 +51,12 @@ def _own_report(context: Context) -> HealthReport:
     durable = context.durable_state
     has_link = me.is_replica and context.primary_link_up
     down_ms = context.now_ms - max(context.primary_link_lost_ms, me.created_ms)
+    is_excluded = context.lacks_durable_directive or settings.awaits_shared_state
     return HealthReport(
         settings.replica_priority if settings.single_shard else DEFAULT_PRIORITY,
         settings.replica_announced,
         has_link,
-        may_lead=context.has_shard_data
-        and not (context.lacks_durable_directive or settings.awaits_shared_state),
+        may_lead=copy_status.may_lead(context, Takeover.MANUAL) and not is_excluded,
         is_complete=durable.is_complete if durable is not None else context.primary_last_seen_ms is not None,
         link_down_ms=max(down_ms, 0) if me.is_replica and not has_link else 0,
         sentinel_port=settings.sentinel_port,

@@ -16,6 +16,8 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Ping, Update
 from shoal.cluster.effects import Level
+from shoal.cluster.health import copy_status
+from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.slot_owners import epochs, own_role, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, name_of
@@ -95,7 +97,8 @@ def receive_own_update(context: Context, update: Update) -> None:
     """
     me = context.myself
     is_newer = update.config_epoch > me.config_epoch and update.config_epoch >= me.shard_primary.config_epoch
-    if is_newer and me.is_replica and context.view.is_self_managing and context.has_shard_data:
+    may_lead = copy_status.may_lead(context, Takeover.UNCHECKED_ELECTION)
+    if is_newer and me.is_replica and context.view.is_self_managing and may_lead:
         context.log(
             Level.WARNING, "This node's files are old, but no other has its slots. It takes them again."
         )

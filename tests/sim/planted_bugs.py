@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 from shoal.cluster import admin
 from shoal.cluster.durable import completeness, shard_nodes, takeover_quorum
 from shoal.cluster.failover import election, empty_restart, manual_failover, resignation, shard_data, voting
-from shoal.cluster.health import cluster_state, data_age
+from shoal.cluster.health import cluster_state, copy_status, data_age
+from shoal.cluster.health.copy_status import CopyStatus
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.membership import failure_detection
 from shoal.cluster.replacement import vacancies
@@ -371,19 +372,23 @@ def believe_late_packets(patch: MonkeyPatch) -> None:
 
 @bug("could serve", story="blackout", cluster_replica_validity_factor=10, appendonly=True)
 def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
-    def reason_too_old(context):
-        return data_age.TOO_OLD if context.primary_last_seen_ms is None else None
+    status_of = copy_status.of
 
-    patch.setattr(data_age, "reason_too_old", reason_too_old)
+    def too_old_after_a_restart(context):
+        return CopyStatus.TOO_OLD if context.primary_last_seen_ms is None else status_of(context)
+
+    patch.setattr(copy_status, "of", too_old_after_a_restart)
 
 
 @bug("could serve", story="late_majority", cluster_replica_validity_factor=10)
 def let_data_age_after_the_primary_has_died(patch: MonkeyPatch) -> None:
-    def reason_too_old(context):
-        has_aged = context.primary_last_seen_ms is not None and data_age.needs_check(context)
-        return data_age.TOO_OLD if has_aged else None
+    status_of = copy_status.of
 
-    patch.setattr(data_age, "reason_too_old", reason_too_old)
+    def too_old_by_the_clock(context):
+        has_aged = context.primary_last_seen_ms is not None and not data_age.was_in_sync_lately(context)
+        return CopyStatus.TOO_OLD if has_aged else status_of(context)
+
+    patch.setattr(copy_status, "of", too_old_by_the_clock)
 
 
 durable_crash_bug = partial(
