@@ -74,7 +74,9 @@ def add_transfer_options(parser: argparse.ArgumentParser) -> None:
 def add_move_options(parser: argparse.ArgumentParser) -> None:
     add_transfer_options(parser)
     parser.add_argument(
-        "--key-by-key", action="store_true", help="use MIGRATE even if the nodes can move slots atomically"
+        "--key-by-key",
+        action="store_true",
+        help="use MIGRATE instead of atomic migration; a crash of the target can then lose moved keys",
     )
 
 

@@ -158,6 +158,9 @@ class Fix(Command):
         parser.add_argument("--dry-run", action="store_true", help="show the plan, change nothing")
         add_option(parser, "yes", action="store_true", help="do not ask")
         add_transfer_options(parser)
+        parser.add_argument(
+            "--key-by-key", action="store_true", help="move keys even to a node whose replica is out of sync"
+        )
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.fix import run_fix

@@ -10,6 +10,7 @@
 - journal.py, fingerprints.py: what an import has copied.
 - direct_import.py: an import with MIGRATE, for users with few permissions.
 - capacity.py, memory_check.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
+- replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.
 - progress.py: the progress display.

@@ -16,21 +16,23 @@ from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.migrations import Dialect, Migration, find_dialect, read_migrations
 from shoal.cluster.slot_sets import bits_of, ranges_of
+from shoal.support.error_codes import ErrorCode
+from shoal.support.error_texts import KnownError
 
 _FIRST_POLL_SECONDS = 0.005
 _MAX_POLL_SECONDS = 0.2
 _CANCEL_TIMEOUT = 5.0
-_REFUSALS = ("handshake", "AUTH", "Failed to process", "SETSLOT", "not in sync")
-_TRANSIENT = ("Connection lost", "connect", "failover", "Timed out", "no longer owned")
-"""Words in the message of a failed migration."""
 
 
-class NotAtomicError(CliError):
-    """The nodes cannot move these slots atomically, but may be able to move them key by key."""
+class RefusedError(CliError):
+    """The nodes have not moved the slots atomically. `code` says why, and is never INTERRUPTED."""
+
+    def __init__(self, text: str, code: ErrorCode) -> None:
+        super().__init__(text)
+        self.code = code
 
 
 async def common_dialect(cluster: Cluster, route: Route) -> Dialect | None:
@@ -40,7 +42,11 @@ async def common_dialect(cluster: Cluster, route: Route) -> Dialect | None:
     """
     ids = [route.source_id, route.target_id]
     ids += [replica.id for node_id in ids for replica in cluster.view.replicas_of(node_id)]
-    dialects = set(await for_each([cluster.connection(node_id) for node_id in ids], find_dialect))
+    try:
+        # One at a time, because an error would cancel concurrent calls and break their connections.
+        dialects = {await find_dialect(cluster.connection(node_id)) for node_id in ids}
+    except ReplyError as error:
+        raise RefusedError(str(error), ErrorCode.NOT_READY) from None
     return dialects.pop() if len(dialects) == 1 else None
 
 
@@ -76,7 +82,7 @@ class AtomicMover:
                 await _pause(started)
 
     async def move(self, slots: Sequence[int], expected_keys: int) -> Migration:
-        """Move all slots or none. Raises NotAtomicError, UnavailableError or another CliError."""
+        """Move all slots or none. Raises RefusedError, UnavailableError or another CliError."""
         bits = bits_of(slots)
         earlier = {each.name for each in await read_migrations(self._driver, self._dialect)}
         await self._start(bits)
@@ -97,7 +103,7 @@ class AtomicMover:
             else:
                 await self._driver.call("CLUSTER", "MIGRATION", "IMPORT", *bounds)
         except ReplyError as error:
-            raise NotAtomicError(f"{self._where}: {error}") from None
+            raise RefusedError(f"{self._where}: {error}", _code_of_refused_start(error)) from None
 
     async def _find(self, node: Client, slots: int, earlier: set[str]) -> Migration:
         """Find the migration that we have started. `earlier` names those that were listed before."""
@@ -131,19 +137,20 @@ class AtomicMover:
                 raise CliError(f"{self._where}: {migration.message}; see shoal check")
 
     async def _explain(self, migration: Migration) -> CliError:
-        """Turn a failed migration into the error that tells the caller to fall back, retry or stop.
+        """Turn a migration that has ended without success into an error.
 
         A Valkey target gives up by closing the connection, so its reason has to be fetched.
         """
-        message = migration.message or f"the migration was {migration.state}"
-        if "Connection lost" in message:
+        if migration.error_code is ErrorCode.INTERRUPTED:
             for each in await read_migrations(self._route.target, self._dialect):
-                if each.name == migration.name and each.message:
-                    message = each.message
-        if any(word in message for word in _REFUSALS):
-            return NotAtomicError(f"{self._where}: {message}")
-        kind = UnavailableError if any(word in message for word in _TRANSIENT) else CliError
-        return kind(f"{self._where}: {message}")
+                if each.name == migration.name and each.error_code not in (None, ErrorCode.INTERRUPTED):
+                    migration = each
+        text = f"{self._where}: {migration.message or f'the migration was {migration.state}'}"
+        if migration.error_code is None:
+            return CliError(text)
+        if migration.error_code is ErrorCode.INTERRUPTED:
+            return UnavailableError(text)
+        return RefusedError(text, migration.error_code)
 
     async def _cancel(self, slots: int, earlier: set[str]) -> None:
         """Cancel our migration, on a new connection.
@@ -155,6 +162,19 @@ class AtomicMover:
             (reply,) = await node.call_many([("CLUSTER", "MIGRATION", "CANCEL", "ID", migration.name)])
             if isinstance(reply, ReplyError) and migration.is_running:
                 await node.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+
+
+def _code_of_refused_start(error: ReplyError) -> ErrorCode:
+    """Classify the reply to the command that starts a migration.
+
+    The plan was valid. So unless the command itself is refused, a node's view is behind, or another migration
+    is in the way.
+    """
+    if error.code == "NOPERM":
+        return ErrorCode.DENIED
+    if KnownError.UNKNOWN_SUBCOMMAND.matches(error):
+        return ErrorCode.UNSUPPORTED
+    return ErrorCode.NOT_READY
 
 
 async def _pause(started: float) -> None:

@@ -33,7 +33,7 @@ class MigrateOptions:
     batch_keys: int | None = None
     replace: bool = False
     key_by_key: bool = False
-    """Whether to use MIGRATE even between nodes that can move slots atomically."""
+    """Whether the operator has asked for MIGRATE, and accepts its risks."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -187,6 +187,8 @@ class PlanRunner:
                 ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
                 seed = str(self._cluster.seed)
                 command = ["shoal", "reshard", seed, "--to", target, "--ranges", ranges, "--yes"]
+                if self._options.key_by_key:
+                    command.append("--key-by-key")
                 rest = "is left; to move it" if len(left) == 1 else "are left; to move them"
                 print_stderr(f"{count(len(left), 'slot')} {rest}: {shlex.join(command)}")
 

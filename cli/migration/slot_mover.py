@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import nullcontext
+from functools import partial
+from typing import TypeVar
 
 import trio
 
@@ -10,28 +13,35 @@ from shoal.cli.console.output import text_of
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
-from shoal.cli.migration.atomic_mover import AtomicMover, NotAtomicError, common_dialect
+from shoal.cli.migration.atomic_mover import AtomicMover, RefusedError, common_dialect
 from shoal.cli.migration.batches import group_slots
 from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route_between
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.replica_check import KEY_BY_KEY_ADVICE, require_synced_replicas
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
 from shoal.cli.topology.databases import databases_in_slots, name_databases
-from shoal.cli.topology.discovery import Cluster, expect_ok
+from shoal.cli.topology.discovery import Cluster, expect_ok, expect_text
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import count_keys, keys_to_move
+from shoal.cli.topology.migrations import Dialect
 from shoal.cli.topology.reports import format_ranges
+from shoal.cli.topology.views import parse_cluster_nodes
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
+from shoal.support.error_codes import ErrorCode
+
+Result = TypeVar("Result")
 
 _CONCURRENT_SOURCES = 4
 _LANES = 2
 _WIND_DOWN_SECONDS = 10
+_RETRY_SECONDS = 0.5
 _KEYS_PER_MIGRATION = 500_000
 """Limits the memory for two copies of the keys, and the work that an interruption undoes."""
 
@@ -39,8 +49,9 @@ _KEYS_PER_MIGRATION = 500_000
 class SlotMover:
     """Executes moves on a loaded cluster. `remaining` always has the slots that are left, by target.
 
-    Slots move atomically where possible (see atomic_mover.py), and otherwise key by key. A slot is then
-    always either owned by one node or open between two, so an interrupted move can simply be repeated:
+    Slots move atomically (see atomic_mover.py). They move key by key if they are open already, if a server
+    lacks the protocol or the permission, or if the operator asks for it. A slot is then always either owned
+    by one node or open between two, so an interrupted move can simply be repeated:
 
     1. IMPORTING on the target. It must accept clients before the source redirects them with ASK.
     2. MIGRATING on the source. It now creates no new keys in the slot, so the key count only falls.
@@ -67,7 +78,10 @@ class SlotMover:
     ) -> None:
         self._cluster = cluster
         self._options = options
+        self._timeout = options.timeout_ms / 1000
         self._progress = progress
+        self._redis_import = trio.Lock()
+        """Redis imports from one source at a time, and refuses the others."""
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
@@ -123,27 +137,43 @@ class SlotMover:
             return [0] * len(move.slots)
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
-        """Move slots atomically where possible, and the rest key by key."""
+        """Finish the open slots, move the others atomically where possible, and the rest key by key.
+
+        The open slots go first, because Valkey starts no atomic migration while it has any.
+        """
         if self._is_interrupted:
             return
         move, key_counts = work
         counts = dict(zip(move.slots, key_counts, strict=True))
-        if not self._options.key_by_key:
-            try:
-                await self._move_atomically(move, counts)
-            except NotAtomicError as refusal:
-                self._refuse_if_databases_remain(move, str(refusal))
-                self._progress.warn(f"Moving slots key by key instead of atomically. {refusal}")
-        elif homes := self._pending_home_slots(move):
-            try:
-                await self._move_atomically(move, {slot: counts[slot] for slot in homes.values()})
-            except NotAtomicError as refusal:
-                self._refuse_if_databases_remain(move, str(refusal))
+        opened = {each.slot for each in find_open_slots(self._cluster.view)}
+        if self._options.key_by_key:
+            atomic = set(self._pending_home_slots(move).values())
+            unfinished = []
+        else:
+            atomic = counts.keys() - opened
+            unfinished = [slot for slot in move.slots if slot in opened]
+        await self._move_key_by_key(move, unfinished, counts)
+        if atomic and not self._is_interrupted:
+            await self._try_atomically(move, {slot: counts[slot] for slot in atomic})
         self._refuse_if_databases_remain(
             move, "the nodes of both shards must have the same kind of atomic migration"
         )
-        if slots := self._remaining_slots(move):
-            await self._move_key_by_key(move, slots, counts)
+        rest = set(self._remaining_slots(move)).difference(unfinished)
+        await self._move_key_by_key(move, [slot for slot in move.slots if slot in rest], counts)
+
+    async def _try_atomically(self, move: Move, counts: Mapping[int, int]) -> None:
+        """Move slots atomically. Leave them only if a server lacks the protocol or the permission.
+
+        Any other refusal protects the keys, for example from a target whose replica is out of sync. Moving
+        them key by key would take that very risk.
+        """
+        try:
+            await self._move_atomically(move, counts)
+        except RefusedError as refusal:
+            self._refuse_if_databases_remain(move, str(refusal))
+            if refusal.code not in (ErrorCode.UNSUPPORTED, ErrorCode.DENIED):
+                raise CliError(f"{str(refusal).rstrip('.')}. {KEY_BY_KEY_ADVICE}") from None
+            self._progress.warn(f"Moving slots key by key instead of atomically. {refusal}")
 
     def _remaining_slots(self, move: Move) -> list[int]:
         left = self.remaining[move.target] - self.guard.taken
@@ -171,34 +201,61 @@ class SlotMover:
             )
 
     async def _move_atomically(self, move: Move, counts: Mapping[int, int]) -> None:
-        """Move the slots that are not open. An open slot has keys on both nodes."""
+        """Move slots that are not open, if both shards have the same kind of atomic migration."""
         cluster = self._cluster
         route = await route_between(cluster, move.source, move.target, cluster.connection(move.source))
-        dialect = await common_dialect(cluster, route)
+        dialect = await self._when_ready(route, partial(common_dialect, cluster, route))
         if dialect is None:
             return
-        mover = AtomicMover(
-            route, dialect, cluster.credentials, self._progress, self._options.timeout_ms / 1000
-        )
-        stable = sorted(counts.keys() - {opened.slot for opened in find_open_slots(cluster.view)})
-        for group in group_slots(stable, [counts[slot] for slot in stable], SLOT_COUNT, _KEYS_PER_MIGRATION):
-            if slots := await self.guard.filter_ours(route, group, opened=False):
-                try:
-                    migration = await mover.move(slots, sum(counts[slot] for slot in slots))
-                except NotAtomicError:
-                    await mover.wait_until_idle(stable)
+        mover = AtomicMover(route, dialect, cluster.credentials, self._progress, self._timeout)
+        slots = sorted(counts)
+        for group in group_slots(slots, [counts[slot] for slot in slots], SLOT_COUNT, _KEYS_PER_MIGRATION):
+            async with self._redis_import if dialect is Dialect.REDIS else nullcontext():
+                await self._when_ready(route, partial(self._migrate_group, mover, route, group, counts))
+
+    async def _migrate_group(
+        self, mover: AtomicMover, route: Route, group: Sequence[int], counts: Mapping[int, int]
+    ) -> None:
+        """Run one atomic migration, of those slots that no other tool has taken."""
+        slots = await self.guard.filter_ours(route, group, opened=False)
+        if not slots:
+            return
+        try:
+            migration = await mover.move(slots, sum(counts[slot] for slot in slots))
+        except RefusedError as refusal:
+            if refusal.code in (ErrorCode.UNSUPPORTED, ErrorCode.DENIED):
+                await mover.wait_until_idle(sorted(counts))  # SETSLOT is refused until the cleanup ends
+            raise
+        self.keys_moved += migration.copied_keys
+        self.bytes_moved += migration.copied_bytes
+        self.slots_moved_atomically += len(slots)
+        self._record_moved(route, slots, migration.copied_keys)
+        await mover.wait_until_idle(slots)
+
+    async def _when_ready(self, route: Route, attempt: Callable[[], Awaitable[Result]]) -> Result:
+        """Repeat an attempt while the nodes are not ready for it, until the timeout."""
+        deadline = trio.current_time() + self._timeout
+        has_warned = False
+        while True:
+            try:
+                return await attempt()
+            except RefusedError as refusal:
+                if refusal.code is not ErrorCode.NOT_READY or trio.current_time() >= deadline:
                     raise
-                self.keys_moved += migration.copied_keys
-                self.bytes_moved += migration.copied_bytes
-                self.slots_moved_atomically += len(slots)
-                self._record_moved(route, slots, migration.copied_keys)
-                await mover.wait_until_idle(slots)
+                await _check_is_primary(route.target)
+                if not has_warned:
+                    reason = str(refusal).rstrip(".")
+                    self._progress.warn(f"{reason}. Trying again for up to {self._timeout:g} s.")
+                    has_warned = True
+            await trio.sleep(_RETRY_SECONDS)
 
     async def _move_key_by_key(self, move: Move, slots: Sequence[int], counts: Mapping[int, int]) -> None:
         """Move groups of slots with MIGRATE.
 
         Two connections share the groups, so that the source works while we process a reply.
         """
+        if not slots:
+            return
         groups = group_slots(slots, [counts[slot] for slot in slots])
 
         async def lane(_: int) -> None:
@@ -206,6 +263,8 @@ class SlotMover:
             async with connected(address, self._cluster.credentials) as source:
                 route = await route_between(self._cluster, move.source, move.target, source)
                 for group in groups:
+                    if not self._options.key_by_key:
+                        await require_synced_replicas(route.target, self._progress, self._timeout)
                     if self._is_interrupted:
                         return
                     self._open_slots.update(group)
@@ -317,6 +376,13 @@ class SlotMover:
                 if not keys
             ]
         )
+
+
+async def _check_is_primary(node: Client) -> None:
+    """Raise UnavailableError if a node has become a replica, so that the move resumes with its successor."""
+    entries = parse_cluster_nodes(expect_text(await node.call("CLUSTER", "NODES")))
+    if any(entry.is_myself and not entry.is_primary for entry in entries):
+        raise UnavailableError(f"{node.address} has become a replica")
 
 
 async def _may_be_durable(node: Client) -> bool:

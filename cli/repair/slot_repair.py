@@ -34,6 +34,7 @@ from shoal.cli.migration.batches import group_slots
 from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
 from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.replica_check import require_synced_replicas
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
@@ -66,6 +67,7 @@ class Repairer:
         self._conflicts = conflicts
         self._cluster = cluster
         self._options = replace(options, key_by_key=True)  # a broken slot has keys on both nodes
+        self._awaits_replicas = not options.key_by_key
         self._progress = progress
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
         self._owned = {node.id: node.entry.slot_bits for node in cluster.view.primaries}
@@ -203,12 +205,22 @@ class Repairer:
                 f"somebody else is moving slots from {source} at the same time; run this again"
             )
             try:
+                await self._require_synced_replicas(target)
+            except CliError as refusal:
+                self.failures |= dict.fromkeys(slots, refusal)
+                continue
+            try:
                 await mover.execute([Move(source, target, tuple(slots))])
             except CliError as stopped:
                 failure = stopped
                 await self._cluster.load()  # replace the interrupted connections
             self.failures |= dict.fromkeys(mover.remaining[target], failure) | mover.guard.refused
             self.keys_moved += mover.keys_moved
+
+    async def _require_synced_replicas(self, target: str) -> None:
+        if self._awaits_replicas:
+            timeout = self._options.timeout_ms / 1000
+            await require_synced_replicas(self._cluster.connection(target), self._progress, timeout)
 
     async def _discard(self, repairs: Sequence[Repair]) -> None:
         """Delete the keys outside each slot's owner, for --erase-stray-keys."""
@@ -227,6 +239,11 @@ class Repairer:
             counts = dict(zip(slots, await count_keys(route.source, slots), strict=True))
             held = [slot for slot in slots if counts[slot]]
             for group in group_slots(held, [counts[slot] for slot in held]):
+                try:
+                    await self._require_synced_replicas(owner)
+                except CliError as refusal:
+                    self.failures |= dict.fromkeys(held, refusal)
+                    return
                 try:
                     drained = await self._key_mover.drain(route, group, target_owns=True)
                 except CliError as failure:

@@ -9,11 +9,14 @@ import trio
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_list
 from shoal.cli.topology.views import parse_slot_ranges
+from shoal.support.error_codes import ErrorCode, parse_code
+from shoal.support.error_texts import code_of_migration_failure
 
 _POLL_SECONDS = 0.05
 
@@ -37,6 +40,8 @@ class Migration:
     message: str
     copied_keys: int
     copied_bytes: int
+    error_code: ErrorCode | None = None
+    """Why it has failed, if it has."""
 
     @property
     def has_succeeded(self) -> bool:
@@ -48,14 +53,17 @@ class Migration:
 
 
 async def find_dialect(node: Client) -> Dialect | None:
-    """Detect which atomic migration commands a node has, if any.
+    """Detect which atomic migration commands a node has and allows us, if any.
 
+    Raises ReplyError if the node cannot tell now, for example because it is loading.
     Two nodes can migrate slots if they have the same dialect. Shoal's transfer is that of Valkey.
     """
     for dialect in Dialect:
         (reply,) = await node.call_many([dialect.value])
         if isinstance(reply, list):
             return dialect
+        if isinstance(reply, ReplyError) and reply.code not in ("ERR", "NOPERM"):
+            raise ReplyError(f"{reply} ({node.address})")
     return None
 
 
@@ -75,15 +83,21 @@ def parse_migration(entry: list[Reply]) -> Migration:
     def number(name: bytes) -> int:
         return value if isinstance(value := fields.get(name), int) else 0
 
+    message = text(b"message", b"last_error").strip()
+    if b"error_code" in fields:
+        code = parse_code(text(b"error_code")) if text(b"error_code") else None
+    else:
+        code = code_of_migration_failure(message) if message else None
     return Migration(
         name=text(b"name", b"id"),
         slots=parse_slot_ranges(text(b"slot_ranges", b"slots")),
         source=text(b"source_node", b"source"),
         target=text(b"target_node", b"dest"),
         state=text(b"state"),
-        message=text(b"message", b"last_error").strip(),
+        message=message,
         copied_keys=number(b"copied_keys"),
         copied_bytes=number(b"copied_bytes"),
+        error_code=code,
     )
 
 
@@ -91,7 +105,10 @@ async def running_migrations(cluster: Cluster) -> list[Migration]:
     """The migrations in progress on any primary, each listed once."""
 
     async def read(node: Client) -> list[Migration]:
-        dialect = await find_dialect(node)
+        try:
+            dialect = await find_dialect(node)
+        except ReplyError:
+            return []  # the other end lists its migrations too
         return [] if dialect is None else await read_migrations(node, dialect)
 
     lists = await for_each([cluster.connection(node.id) for node in cluster.view.primaries], read)

@@ -99,26 +99,6 @@ def test_reshard_waits_for_the_migration_of_a_killed_run():
     assert (status, report["moved_atomically"]) == (0, 10)
 
 
-def test_reshard_moves_key_by_key_if_the_target_refuses():
-    move = Move()
-    move.ask(move.target, "ACL", "SETUSER", "default", "-cluster|syncslots")
-    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-9", "--yes")
-    assert (status, report["moved_keys"], report["moved_atomically"]) == (0, 1, 0)
-    assert "NOPERM" in report["warnings"][0]
-
-
-@pytest.mark.parametrize("shard", [0, 1])
-def test_reshard_moves_key_by_key_if_a_replica_cannot_sync(shard):
-    move = Move((1, 1, 0))
-    move.ask_all(
-        move.shards[shard][0],
-        [("ACL", "SETUSER", "default", "-psync"), ("CLIENT", "KILL", "TYPE", "replica")],
-    )
-    status, report = run_tool(move, "reshard", "--to", move.target.id, "--ranges", "0-9", "--yes")
-    assert (status, report["moved_keys"], report["moved_atomically"]) == (0, 1, 0)
-    assert "not in sync" in report["warnings"][0]
-
-
 @pytest.mark.parametrize(("by", "key_counts"), [("keys", [4, 4, 4]), ("bytes", [1, 1, 10])])
 def test_rebalance_evens_out_keys_or_bytes(by, key_counts):
     cluster = Cluster(0)

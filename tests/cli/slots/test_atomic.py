@@ -41,6 +41,15 @@ def test_reshard_is_atomic_if_both_nodes_support_it(tmp_path, servers, options, 
         assert target.ask("DBSIZE") == 12
 
 
+@needs(REDIS88_SERVER)
+def test_redis_gets_slots_of_two_sources_atomically(tmp_path):
+    with cluster_of(tmp_path, [REDIS88] * 3, []) as (first, target, third):
+        for to, slots, moved in ((third, "0-4", 5), (target, "0-9", 10)):
+            done = shoal("reshard", first.address, "--to", to.address, "--ranges", slots, "--yes", "--json")
+            assert (done.status, done.document["moved_atomically"]) == (0, moved), done
+        assert target.ask("DBSIZE") == 12
+
+
 def test_progress_is_reported_and_ctrl_c_cancels_the_migration(tmp_path):
     with cluster_of(tmp_path, [SHOAL, SHOAL], [], "--rdb-key-save-delay", "100000000") as (source, target):
         command = shoal_command("reshard", source.address, "--to", target.address, "--ranges", "0-9", "--yes")

@@ -31,6 +31,7 @@ from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
+from shoal.support.error_codes import ErrorCode
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
 _FINAL_STATES = (b"success", b"failed", b"cancelled")
@@ -95,7 +96,11 @@ class Completion:
                 if handoff.is_export:
                     job.decide(State.SUCCESS)
                 else:
-                    job.decide(State.FAILED, "A restart or failover occurred during slot import")
+                    job.decide(
+                        State.FAILED,
+                        "A restart or failover occurred during slot import",
+                        ErrorCode.INTERRUPTED,
+                    )
                 job.enter(State.CLEANING_UP, now_ms)
                 yield from self._delete_copy(job, handoff)
 
@@ -200,7 +205,7 @@ class Completion:
     def _resume(self, job: Job, handoff: Handoff) -> None:
         """Serve the slots again, including any that a target claimed before it was lost."""
         view = self._view
-        job.decide(State.FAILED, "Connection lost before the target took the slots")
+        job.decide(State.FAILED, "Connection lost before the target took the slots", ErrorCode.INTERRUPTED)
         if orphaned := handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits):
             self._journal.claim(orphaned)
         self._journal.drop(handoff.name)

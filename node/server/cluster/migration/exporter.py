@@ -24,6 +24,7 @@ from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_time
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.propagation import Propagation
+from shoal.support.error_codes import ErrorCode
 
 SLICE_NS = 1_000_000
 """How long one turn of the event loop encodes keys while clients are active."""
@@ -85,7 +86,8 @@ class Exporter(Transfer):
         while self.job.slots & slots_in_stages(self._view, *Stage) or not self._journal.has_all_replicas:
             if self._time_in_state_ms > reply_timeout_ms(self._context):
                 raise MigrationError(
-                    "A replica is not in sync, or the last migration of the slots has not ended"
+                    "A replica is not in sync, or the last migration of the slots has not ended",
+                    ErrorCode.NOT_READY,
                 )
             yield WAIT
         with self._links.open(self._peer, self.job.credentials) as link:
@@ -107,13 +109,15 @@ class Exporter(Transfer):
                 f"The target cannot take database {highest}: it does not support cluster-whole-databases"
             )
         if not isinstance(reply, bytes):
-            raise MigrationError(f"Received error during handshake to target: {str(reply)[:200]}")
+            raise peer_calls.refusal("Received error during handshake to target", str(reply))
         self._link = link
         self._target_is_shoal = reply.startswith(protocol.OK_FROM_SHOAL)
         if not self._target_is_shoal:
             self._context.keyspace.restores_as_commands = True
         elif reply != protocol.reply_from(job.target, protocol.OK_FROM_SHOAL):
-            raise MigrationError(f"Connection lost to {job.target}: another node has its address")
+            raise MigrationError(
+                f"Connection lost to {job.target}: another node has its address", ErrorCode.INTERRUPTED
+            )
         self._send(protocol.ACK)
 
     def _send_snapshot(self, link: PeerLink) -> Steps:
@@ -306,7 +310,7 @@ class Exporter(Transfer):
                 case [_, _, protocol.ACK | protocol.CAPA, *_]:
                     pass
                 case [_, _, protocol.FAIL, bytes(reason)]:
-                    raise MigrationError(f"The target gave up: {reason[:200].decode('utf-8', 'replace')}")
+                    raise peer_calls.refusal("The target gave up", reason.decode("utf-8", "replace"))
                 case [_, _, bytes(request)]:
                     self._requests.append(request)
                 case other:
@@ -321,11 +325,11 @@ class Exporter(Transfer):
         job = self.job
         context = self._context
         if job.slots & ~self._view.myself.slot_bits:
-            raise MigrationError("Slots are no longer owned by myself")
+            raise MigrationError("Slots are no longer owned by myself", ErrorCode.INTERRUPTED)
         if 0 < context.config.client_output_buffer_limit["replica"].hard_bytes < job.buffered_bytes:
             raise MigrationError("The collected writes exceed client-output-buffer-limit for replicas")
         taken_bytes = job.copied_bytes - self._unsent_bytes
         if self._snapshot is not None and (reason := self._limit.check(self._copy_bytes, taken_bytes)):
             raise MigrationError(f"The snapshot was given up because {reason}")
         if job.state in (State.PAUSED, State.GRANTED) and self._time_in_state_ms > reply_timeout_ms(context):
-            raise MigrationError("Timed out before streaming completed")
+            raise MigrationError("Timed out before streaming completed", ErrorCode.INTERRUPTED)

@@ -25,6 +25,7 @@ from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session, SlotImport
+from shoal.support.error_codes import ErrorCode, append_code
 
 MAX_EPOCH_LEAD = 1 << 32
 """A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""
@@ -106,10 +107,12 @@ class Importer(Transfer):
                 link, protocol.request(protocol.EXPORT, job.target, job.name, job.slots)
             )
         if reply != b"OK":
-            raise MigrationError(f"The source refused: {str(reply)[:200]}")
+            raise peer_calls.refusal("The source refused", str(reply))
         while self._session is None:
             if self._time_in_state_ms > 2 * reply_timeout_ms(self._context):
-                raise MigrationError("The source did not connect. See CLUSTER MIGRATION STATUS there.")
+                raise MigrationError(
+                    "The source did not connect. See CLUSTER MIGRATION STATUS there.", ErrorCode.INTERRUPTED
+                )
             yield WAIT
 
     def _expect(self, *kinds: bytes) -> Steps:
@@ -141,7 +144,8 @@ class Importer(Transfer):
         The handoff stays, so that `Completion` deletes the keys.
         """
         if self._loader.is_from_shoal or self.job.total_bytes:
-            self._send(protocol.FAIL, self.job.message.encode() or b"cancelled")
+            reason = append_code(self.job.message or "cancelled", self.job.error_code or ErrorCode.FAILED)
+            self._send(protocol.FAIL, reason.encode())
 
     def disconnect(self) -> None:
         """Close the source's connection when the transfer has ended, with or without success."""
@@ -162,7 +166,7 @@ class Importer(Transfer):
             self._check_can_store()
             self._handle(argv)
         except MigrationError as error:
-            self.job.decide(State.FAILED, str(error))
+            self.job.decide(State.FAILED, str(error), error.code)
             self._context.effects.append(AdvancePeerTasks())
 
     def _count_input(self, data_bytes: int) -> None:
@@ -202,7 +206,8 @@ class Importer(Transfer):
 
     def _check_can_store(self) -> None:
         if problem := self._storage_problem():
-            raise MigrationError(problem)
+            is_demoted = not self._context.gates.is_primary
+            raise MigrationError(problem, ErrorCode.INTERRUPTED if is_demoted else ErrorCode.FAILED)
 
     def _storage_problem(self) -> str:
         """Return why this node cannot store imported keys, or an empty string."""
@@ -220,10 +225,12 @@ class Importer(Transfer):
         super().supervise()
         self._check_can_store()
         if self.job.slots & ~self._peer.slot_bits:
-            raise MigrationError("Slots are no longer owned by source node")
+            raise MigrationError("Slots are no longer owned by source node", ErrorCode.INTERRUPTED)
         if self._session is not None and self._session.closing:
-            raise MigrationError(f"Connection lost to {self._peer.id}")
+            raise MigrationError(f"Connection lost to {self._peer.id}", ErrorCode.INTERRUPTED)
         # We send no ACK before the first input, so nothing else would reveal a source that lost power.
         is_silent = self._session is not None and not self._has_input
         if is_silent and self._time_in_state_ms > 2 * reply_timeout_ms(self._context):
-            raise MigrationError(f"Connection lost to {self._peer.id}: nothing followed the handshake")
+            raise MigrationError(
+                f"Connection lost to {self._peer.id}: nothing followed the handshake", ErrorCode.INTERRUPTED
+            )

@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 from shoal.cluster.slot_sets import ranges_of
 from shoal.node.resp.replies import Reply
+from shoal.support.error_codes import ErrorCode
 from shoal.support.lazy_dataclasses import dataclass
 
 Steps: TypeAlias = Generator[int, None, None]
@@ -19,7 +20,11 @@ WAIT = 100
 
 
 class MigrationError(Exception):
-    """A transfer cannot continue. The message is shown to the operator."""
+    """A transfer cannot continue. The message is shown to the operator, and tools act on the code."""
+
+    def __init__(self, message: str, code: ErrorCode = ErrorCode.FAILED) -> None:
+        super().__init__(message)
+        self.code = code
 
 
 class State(Enum):
@@ -53,6 +58,8 @@ class Job:
     outcome: State | None = None
     """The final state, once it is known. It is shown only after the cleanup."""
     message: str = ""
+    error_code: ErrorCode | None = None
+    """Why the job has failed, if that is its outcome."""
     obstacle: str = ""
     """What keeps the job from ending, if that needs an operator's attention."""
     disk_obstacle: str = ""
@@ -83,12 +90,13 @@ class Job:
             self.state = state
             self.updated_ms = now_ms
 
-    def decide(self, outcome: State, message: str = "") -> None:
-        """Set the outcome, unless it is already known."""
+    def decide(self, outcome: State, message: str = "", code: ErrorCode = ErrorCode.FAILED) -> None:
+        """Set the outcome, unless it is already known. `code` applies only to a failure."""
         assert outcome in (State.SUCCESS, State.CANCELLED, State.FAILED)
         if self.outcome is None:
             self.outcome = outcome
             self.message = message
+            self.error_code = code if outcome is State.FAILED else None
 
     @property
     def _ranges(self) -> bytes:
@@ -99,7 +107,7 @@ class Job:
         return ". ".join(filter(None, (self.message, self.obstacle, self.disk_obstacle))).encode()
 
     def valkey_status(self) -> Reply:
-        """An entry of CLUSTER GETSLOTMIGRATIONS. The last three fields are Shoal's."""
+        """An entry of CLUSTER GETSLOTMIGRATIONS. The last four fields are Shoal's."""
         return {
             b"name": self.name.encode(),
             b"operation": b"EXPORT" if self.is_export else b"IMPORT",
@@ -116,6 +124,7 @@ class Job:
             b"total_keys": self.total_keys,
             b"copied_keys": self.copied_keys,
             b"copied_bytes": self.copied_bytes,
+            b"error_code": b"" if self.error_code is None else self.error_code.value.encode(),
         }
 
     def redis_status(self) -> Reply:

@@ -44,6 +44,7 @@ from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
+from shoal.support.error_codes import ErrorCode
 
 RETRY_MS = 10
 """How long a command from a source waits before it is tried again."""
@@ -51,6 +52,7 @@ REPLICA_TIMEOUTS = 2
 """How many reply timeouts a silent replica gets. One that is down is marked FAIL sooner."""
 
 _REASSIGNED = "The slots were assigned to another node"
+_FAILED_OVER = "A failover occurred. The new primary completes the migration or undoes it."
 
 
 class SlotMigrations:
@@ -174,7 +176,7 @@ class SlotMigrations:
         job = self.jobs.get(name)
         handoff = self.journal.handoffs.get(name)
         if job is not None and job in self._importers:
-            job.decide(State.FAILED, "Connection lost to the source")
+            job.decide(State.FAILED, "Connection lost to the source", ErrorCode.INTERRUPTED)
             self.wake()
         if not self._is_primary or self._view.feigns_failure:
             return False
@@ -228,9 +230,7 @@ class SlotMigrations:
         self._track_pauses()
         if not self._is_primary:
             for job in list(self.running):
-                self._finish(
-                    job, "A failover occurred. The new primary completes the migration or undoes it."
-                )
+                self._finish(job, _FAILED_OVER, ErrorCode.INTERRUPTED)
             if self._view.myself.is_primary:
                 delays.append(WAIT)  # the promotion waits for nodes.conf
         elif self.is_suspended:
@@ -307,7 +307,7 @@ class SlotMigrations:
             if waited_ms <= REPLICA_TIMEOUTS * timeout_ms:
                 job.obstacle = ""
             elif self._can_roll_back(job):
-                job.decide(State.FAILED, f"Replica {silent[0]} is not in sync")
+                job.decide(State.FAILED, f"Replica {silent[0]} is not in sync", ErrorCode.NOT_READY)
             elif not job.obstacle:
                 job.obstacle = f"Waiting for replica {silent[0]}, which has lost contact with its primary"
                 context.log(Level.WARNING, f"{job}: {job.obstacle}")
@@ -323,7 +323,7 @@ class SlotMigrations:
                     transfer.supervise()
         except MigrationError as error:
             if job.state is not State.GRANTED:
-                job.decide(State.FAILED, str(error))
+                job.decide(State.FAILED, str(error), error.code)
                 transfer.roll_back()
         self._end_transfer(job)
         yield from self._completion.steps(job)
@@ -335,7 +335,7 @@ class SlotMigrations:
         if self._exporters.pop(job, None) is not None:
             self._observe_writes()
 
-    def _finish(self, job: Job, reason_if_not_moved: str) -> None:
+    def _finish(self, job: Job, reason_if_not_moved: str, code: ErrorCode = ErrorCode.FAILED) -> None:
         """Set a migration's final state, log it, and trim the list of finished migrations."""
         context = self._context
         target = self._view.nodes.get(job.target)
@@ -344,7 +344,7 @@ class SlotMigrations:
         has_moved = target is not None and not job.slots & ~Shard.of(self._view, target).slots
         if job.state is State.GRANTED and has_moved:
             job.decide(State.SUCCESS)
-        job.decide(State.FAILED, reason_if_not_moved)
+        job.decide(State.FAILED, reason_if_not_moved, code)
         assert job.outcome is not None
         job.ended_ms = context.keyspace.now_ms
         job.obstacle = ""

@@ -9,6 +9,7 @@ from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.cluster.migration.job import Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.state.context import ServerContext
+from shoal.support.error_codes import ErrorCode
 
 
 class Transfer(ABC):
@@ -50,15 +51,18 @@ class Transfer(ABC):
         if self._count_flushes() != self._flushes:
             raise MigrationError("Data was flushed")
         if self.job.slots & (view.migrating_bits | view.importing_bits):
-            raise MigrationError("A slot was opened with CLUSTER SETSLOT")
+            raise MigrationError("A slot was opened with CLUSTER SETSLOT", ErrorCode.NOT_READY)
         if self._peer.fail or not self._peer.is_primary or self._peer.id not in view.nodes:
-            raise MigrationError(f"Connection lost to {self._peer.id}: it is no longer a working primary")
+            raise MigrationError(
+                f"Connection lost to {self._peer.id}: it is no longer a working primary",
+                ErrorCode.INTERRUPTED,
+            )
         if self._whole_databases and (reason := self._journal.why_databases_cannot_move()):
             raise MigrationError(reason)
         if self._journal.save_error:
             raise MigrationError(f"nodes.conf cannot be saved: {self._journal.save_error}")
         if steady_ms - self._heard_ms > context.config.repl_timeout * 1000 + protocol.ACK_EVERY_MS:
-            raise MigrationError("Timed out after too long with no interaction")
+            raise MigrationError("Timed out after too long with no interaction", ErrorCode.INTERRUPTED)
         if steady_ms - self._ack_sent_ms >= protocol.ACK_EVERY_MS:
             self._ack_sent_ms = steady_ms
             self._send(protocol.ACK)

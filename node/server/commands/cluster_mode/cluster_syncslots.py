@@ -25,6 +25,7 @@ from shoal.node.server.commands.cluster_mode.cluster_migration import (
 )
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.link_proof import require_member
+from shoal.support.error_codes import ErrorCode, append_code
 
 
 class _Request(NamedTuple):
@@ -66,22 +67,30 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     has_homes = args[-2:-1] == (protocol.DATABASES,)
     sender, name, slots = _parse_from_member(session, args[:-2] if has_homes else args)
     databases = parse_int32(args[-1]) if has_homes else 1
-    check_can_migrate(view, slots)
+    try:
+        check_can_migrate(view, slots)
+    except CommandError as error:  # a failover or another tool has come between
+        raise _refusal(str(error), ErrorCode.NOT_READY) from None
     if databases > 1 and (lack := _lack_of_databases(session, databases)):
         reason = f"Target node cannot take database {databases - 1}. {lack}"
         migrations.fail_import(name, reason)
-        raise CommandError(f"ERR {reason}")
+        raise _refusal(f"ERR {reason}", ErrorCode.FAILED)
     source = view.nodes.get(sender)
     if source is None or source.is_myself:
-        raise CommandError("ERR Target node does not know the source node")
+        raise _refusal("ERR Target node does not know the source node", ErrorCode.NOT_READY)
     if obstacle := _passing_obstacle(session, source, slots):
         if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
-            raise CommandError(f"ERR Target node {obstacle}")
+            raise _refusal(f"ERR Target node {obstacle}", ErrorCode.NOT_READY)
         migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
         return NO_REPLY
     _check_has_no_keys(session, slots)
     migrations.establish(session, name, slots, source, databases)
     return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+
+
+def _refusal(text: str, code: ErrorCode) -> CommandError:
+    """Build an error reply to ESTABLISH. The source passes its code on to the tool."""
+    return CommandError(append_code(text, code))
 
 
 def _lack_of_databases(session: ServerSession, databases: int) -> str:
@@ -95,13 +104,15 @@ def _check_has_no_keys(session: ServerSession, slots: int) -> None:
     spread, *whole = session.keyspace.moving_with(slots)
     for slot in slots_of(slots):
         if spread.count_in_slot(slot):
-            raise CommandError(
-                f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners"
+            raise _refusal(
+                f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners",
+                ErrorCode.FAILED,
             )
     for database in whole:
         if len(database):
-            raise CommandError(
-                f"ERR Target node has keys in database {database.index} (home slot {database.home_slot})"
+            raise _refusal(
+                f"ERR Target node has keys in database {database.index} (home slot {database.home_slot})",
+                ErrorCode.FAILED,
             )
 
 
