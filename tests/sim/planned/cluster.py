@@ -121,6 +121,10 @@ class PlannedCluster(Cluster):
         slots = node.view.myself.shard_primary.slot_bits
         return [slot for slot in self.options.busy_slots if slots >> slot & 1]
 
+    def is_half_removed(self, node: Node) -> bool:
+        """Whether `shoal del-node` has ended early, after a member had forgotten this node."""
+        return node in self.leaving and any(node.id not in each.view.nodes for each in self.members)
+
     def is_moving(self, slot: int) -> bool:
         views = [node.view for node in self.members]
         if any(slot in view.migrating or slot in view.importing for view in views):

@@ -92,10 +92,9 @@ class Ending:
     def _finish_removals(self) -> None:
         """Remove a node that some members have forgotten, unless it has got slots or replicas meanwhile."""
         cluster = self._cluster
-        for node in [node for node in cluster.members if node in cluster.leaving]:
-            is_forgotten = any(node.id not in each.view.nodes for each in cluster.members)
+        for node in filter(cluster.is_half_removed, cluster.members):
             is_needed = node.view.myself.is_primary and (node.view.myself.slot_count or _keys_of(node))
-            if is_forgotten and not (is_needed or cluster.replicas_of(node)):
+            if not (is_needed or cluster.replicas_of(node)):
                 cluster.record(f"finish the removal of {node}")
                 cluster.removed.append(node)
                 self._operator.switch_off(node)

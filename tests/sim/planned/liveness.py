@@ -5,7 +5,7 @@ that had its whole replication stream then. The majority is one of the primaries
 
 - With `cluster-require-full-coverage`, that must hold for all shards.
 - In durable mode, the shard also needs a replica, and all its nodes must run.
-- A slot that is moving need not be served.
+- A slot that is moving need not be served, and a replica that is half removed need not take over.
 """
 
 from __future__ import annotations
@@ -84,7 +84,11 @@ class Liveness:
         cluster = self._cluster
         if cluster.options.is_durable:
             return bool(cluster.replicas_of(owner)) and all(node.is_alive for node in cluster.shard_of(owner))
-        return owner.is_alive or any(node.is_alive for node in self._equal_replicas[owner])
+        if owner.is_alive:
+            return True
+        return any(
+            node.is_alive and not cluster.is_half_removed(node) for node in self._equal_replicas[owner]
+        )
 
 
 def _has_whole_stream(replica: Node, primary: Node) -> bool:

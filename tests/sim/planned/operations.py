@@ -40,6 +40,8 @@ OPERATIONS = (
 MAX_MEMBERS = 11
 MAX_SLOTS_TO_DRAIN = 16
 INTERRUPT_SHARE = 0.2
+LATE_SHARE = 0.35
+ELECTION_MS = 4000
 TOOL_PATIENCE_MS = 20_000
 MIGRATE_TIMEOUT_MS = 60_000
 
@@ -72,7 +74,7 @@ class Operator:
     def draw_pause_ms(self) -> int:
         """A pause that may end within a round trip, a tick, an election or a node timeout, or after it."""
         options = self._cluster.options
-        limits = [0, 4 * options.max_delay_ms, options.tick_ms, 3000, 2 * options.node_timeout_ms]
+        limits = [0, 4 * options.max_delay_ms, options.tick_ms, ELECTION_MS, 2 * options.node_timeout_ms]
         return self._rng.randint(0, self._rng.choice(limits))
 
     def _later(self, delay_ms: int, action: Callable[[], None]) -> None:
@@ -138,11 +140,15 @@ class Operator:
             self.start_all()
 
     def start_all(self) -> None:
-        """Start the stopped nodes in any order. Some are late."""
+        """Start the stopped nodes in any order. Sometimes a primary is late enough to be replaced."""
         stopped = self._startable(self._cluster.nodes)
+        self._rng.shuffle(stopped)
+        owners = [node for node in stopped if node.view.myself.owns_slots and self._cluster.replicas_of(node)]
+        late = owners[:1] if self._rng.random() < LATE_SHARE else []
         delay_ms = 0
-        for node in self._rng.sample(stopped, len(stopped)):
-            self._later(delay_ms, partial(self._start, [node]))
+        for node in stopped:
+            extra_ms = self._cluster.options.node_timeout_ms + ELECTION_MS if node in late else 0
+            self._later(delay_ms + extra_ms, partial(self._start, [node]))
             if self._rng.random() < 2 / len(stopped):
                 delay_ms += self.draw_pause_ms()
 

@@ -34,7 +34,7 @@ class Options:
         return [first + at for first in firsts for at in range(BUSY_SLOTS_PER_SHARD)]
 
 
-def draw_options(seed: int, *, is_durable: bool) -> Options:
+def draw_options(seed: int, *, is_durable: bool, may_have_aof: bool) -> Options:
     rng = Random(f"{seed} options")
     shards = rng.choice([3, 3, 3, 4])
     small_shards = [BUSY_SLOTS_PER_SHARD + rng.randint(0, 1) for _ in range(shards - 1)]
@@ -55,17 +55,12 @@ def draw_options(seed: int, *, is_durable: bool) -> Options:
             "cluster_allow_replica_migration": rng.random() < 0.8,
             "repl_diskless_sync_delay": DEFAULT_SYNC_DELAY_SECONDS if rng.random() < 0.8 else 0,
             "shutdown_timeout": rng.choice([10, 10, 10, 1, 0]),
-            **_draw_persistence(rng),
+            **_draw_persistence(rng, may_have_aof=may_have_aof),
         },
     )
 
 
-def _draw_persistence(rng: Random) -> dict[str, Any]:
-    return rng.choice(
-        [
-            {"save": DEFAULT_SAVE_RULES, "appendonly": False},
-            {"save": DEFAULT_SAVE_RULES, "appendonly": False},
-            {"save": DEFAULT_SAVE_RULES, "appendonly": True},
-            {"save": (), "appendonly": True},
-        ]
-    )
+def _draw_persistence(rng: Random, *, may_have_aof: bool) -> dict[str, Any]:
+    if may_have_aof and rng.random() < 0.6:
+        return {"appendonly": True, "save": rng.choice([DEFAULT_SAVE_RULES, ()])}
+    return {"appendonly": False, "save": DEFAULT_SAVE_RULES}

@@ -2,7 +2,8 @@
 
 Operations in a uniformly random order rarely overlap, so the run consists of episodes that aim. Each takes a
 pair of an operation and a pending state, brings that state about, and begins the operation at once or a few
-packets later. Random operations on the same nodes follow. Often, nodes stay stopped for the next episode.
+packets later. Random operations on the same nodes follow, half of them at the next step of pending work.
+Often, nodes stay stopped for the next episode.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from tests.sim.planned.workload import Workload
 from tests.sim.reshard import needs_fix
 from tests.sim.shortcuts import shortcuts
 
-EPISODES = 7
+EPISODES = 6
 ASSIGNED_PAIRS = 3
 ATTEMPTS = 2
 STOPS = ("stop_primary", "stop_replica", "restart_primary", "restart_replica", "restart_cluster")
@@ -54,9 +55,12 @@ Steps = Generator[int | _Wait, Any, Any]
 
 class Trial:
     def __init__(self, seed: int, *, is_durable: bool = False) -> None:
-        self._seed = seed
         self._rng = Random(f"{seed} schedule")
-        self._options = draw_options(seed, is_durable=is_durable)
+        self._pairs = assigned_pairs(seed, ASSIGNED_PAIRS)
+        turns_aof_on = any(
+            operation == "turn_aof_on" or name == "first_aof" for operation, name in self._pairs
+        )
+        self._options = draw_options(seed, is_durable=is_durable, may_have_aof=not turns_aof_on)
         self.cluster = cluster = PlannedCluster(seed, self._options)
         self._workload = Workload(cluster, Random(f"{seed} clients"))
         self._terminal = Terminal(cluster)
@@ -146,8 +150,7 @@ class Trial:
     # --- the schedule ------------------------------------------------------------------------------
 
     def _run_episodes(self) -> Steps:
-        pairs = assigned_pairs(self._seed, ASSIGNED_PAIRS)
-        pairs += self._rng.sample(RISKY_PAIRS, EPISODES - ASSIGNED_PAIRS)
+        pairs = self._pairs + self._rng.sample(RISKY_PAIRS, EPISODES - ASSIGNED_PAIRS)
         self._rng.shuffle(pairs)
         self._workload.burst(self._options.busy_slots, 6)
         yield self._options.tick_ms
@@ -162,8 +165,8 @@ class Trial:
             if not nodes:
                 yield from self._recover()
                 nodes = yield from self._aim(*pair)
-        for _ in range(self._rng.choice([0, 0, 1, 2, 3]) if nodes else 0):
-            yield self._operator.draw_pause_ms()
+        for _ in range(self._rng.choice([0, 0, 1, 2, 3, 4]) if nodes else 0):
+            yield self._wait_for_a_step(nodes) if self._rng.random() < 0.5 else self._operator.draw_pause_ms()
             self._begin(self._rng.choice(FOLLOW_UPS), nodes)
         if self._rng.random() < 0.5:
             yield from self._require_service()
@@ -171,6 +174,16 @@ class Trial:
             yield self._operator.draw_pause_ms()
         if self._rng.random() < 0.7:
             yield from self._recover()
+
+    def _wait_for_a_step(self, nodes: Sequence[Node]) -> _Wait:
+        """Wait until one of the nodes has new pending work, of a kind that is drawn for this wait."""
+        kinds = [state for state in PENDING.values() if self._rng.random() < 0.5]
+        new = {node: [state for state in kinds if not state.holds(self.cluster, node)] for node in nodes}
+
+        def is_reached(cluster: PlannedCluster, node: Node) -> bool:
+            return any(state.holds(cluster, node) for state in new.get(node, ()))
+
+        return _Wait(Pending(is_reached, causes=()), self._operator.draw_pause_ms() + self._options.tick_ms)
 
     def _aim(self, operation: str, name: str) -> Steps:
         """Begin the operation while that work is pending. Returns the nodes concerned, or none."""
@@ -245,14 +258,15 @@ class Trial:
         yield from self._liveness.require_service()
 
     def _recover(self) -> Steps:
-        """Start all nodes, wait until they serve, and mostly close the open slots."""
+        """Start all nodes, wait until they serve, and close the open slots."""
         cluster = self.cluster
         yield from self._finish_operations()
         self._operator.start_all()
         yield from self._require_service()
         if needs_fix(cluster.primaries):
-            self._workload.drain(slot for slot in self._options.busy_slots if cluster.is_moving(slot))
-            yield self._operator.draw_pause_ms()
+            if self._rng.random() < 0.7:  # this uncovers a second copy of a key on the target
+                self._workload.drain(slot for slot in self._options.busy_slots if cluster.is_moving(slot))
+                yield 60 * self._options.max_delay_ms
             self._begin("fix", cluster.members)
             yield from self._finish_operations()
         if self._rng.random() < 0.7:
