@@ -14,15 +14,21 @@ from shoal.cli.migration.preparation import require_movable
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
+from shoal.cli.topology.conditions import reported_conditions
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_drain
-from shoal.cli.topology.views import LiveNode, Unreachable
+from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.plans import Move
+
+_FORCE_ADVICE = "To remove it and give up that data, add --force."
+_RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
+"""The conditions of a primary that may be waiting for a replica's data."""
 
 
 async def run_del_node(
@@ -34,6 +40,7 @@ async def run_del_node(
     node_id: str,
     dry_run: bool,
     yes: bool,
+    force: bool = False,
 ) -> int:
     """Drain the node, reassign its replicas, make all other nodes forget it, and reset it."""
     async with open_cluster(seed, credentials) as cluster:
@@ -42,6 +49,8 @@ async def run_del_node(
         node = view.find_member(node_id)
         if isinstance(node, Unreachable):
             _check_can_forget(cluster, node)
+            if not force:
+                await _check_owes_nothing(cluster, node)
             if dry_run:
                 return report_dry_run([], printer)
             await _forget_unreachable(cluster, node, printer)
@@ -71,6 +80,8 @@ async def run_del_node(
                 f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
                 "reshard. Run `shoal fix`, reshard data away and try again."
             )
+        if not force:
+            await _check_owes_nothing(cluster, node)
         await _reassign_replicas(cluster, node, printer)
         await _forget(cluster, node.id, printer)
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
@@ -105,6 +116,40 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
             f"Node {lost} does not answer but still has slots or replicas; "
             "start it, or let a replica take over with CLUSTER FAILOVER FORCE"
         )
+
+
+async def _check_owes_nothing(cluster: Cluster, node: LiveNode | Unreachable) -> None:
+    """Raise CliError if a node without slots may have data that no other running node has."""
+    if _has_open_slots(cluster.view, node.entry.id):
+        raise CliError(
+            f"Node {node.address} takes part in an unfinished reshard, and may have some of its keys. "
+            f"Make sure that it runs, run `shoal fix`, and try again. {_FORCE_ADVICE}"
+        )
+    if not node.entry.is_primary and (problem := await _why_primary_may_lack_data(cluster, node)):
+        raise CliError(
+            f"Node {node.address} may have the newest or only copy of its shard, because {problem}. "
+            f"Try again when that shard has a working primary. {_FORCE_ADVICE}"
+        )
+
+
+def _has_open_slots(view: Topology, node_id: str) -> bool:
+    """Whether a node imports a slot, or a primary redirects clients to it."""
+    return any(
+        (each.id == node_id and each.entry.importing) or node_id in dict(each.entry.migrating).values()
+        for each in view.primaries
+    )
+
+
+async def _why_primary_may_lack_data(cluster: Cluster, replica: LiveNode | Unreachable) -> str:
+    """Return why a replica's primary may not have all of its data, or an empty string."""
+    view = cluster.view
+    primary_id = replica.entry.primary_id or ""
+    if any(each.id == primary_id for each in view.nodes):
+        conditions = reported_conditions((await read_states(cluster)).get(primary_id, {}))
+        return "its primary has yet to recover" if _RECOVERING & conditions.keys() else ""
+    has_slots = any(primary_id in dict(each.slot_owners()) for each in view.nodes)
+    has_keys = isinstance(replica, LiveNode) and replica.may_have_keys
+    return "its primary does not answer" if has_slots or has_keys or _has_open_slots(view, primary_id) else ""
 
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:

@@ -138,6 +138,9 @@ class DelNode(Command):
         parser.add_argument("node", metavar="NODE", help="id or address of the node to remove")
         add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
         add_option(parser, "yes", action="store_true", help="do not ask before moving slots")
+        parser.add_argument(
+            "--force", action="store_true", help="remove it even if no other node has its data"
+        )
         add_move_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -152,6 +155,7 @@ class DelNode(Command):
             node_id=options.node,
             dry_run=options.dry_run,
             yes=options.yes,
+            force=options.force,
         )
 
 

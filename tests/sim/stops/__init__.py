@@ -1,0 +1,1 @@
+"""Clean stops and plain failovers in the middle of other work."""
