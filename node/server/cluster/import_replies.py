@@ -7,6 +7,10 @@ still run, so a pipeline of keys needs one acknowledgment. A demoted target clos
 Why it ends: a replica that misses the timeout is *lagging*. No reply waits for it until it has acknowledged
 the keys that it missed. So a broken replica delays a reshard once.
 
+The reply to SETSLOT IMPORTING waits in the same way. Otherwise this node's claim of the slot could reach a
+replica on the cluster bus before the replication stream has brought the mark. That replica cannot tell
+whether it lacks keys, and would not take over (`cluster/health/data_age.py`).
+
 Durable mode holds all replies, and needs none of this.
 """
 
@@ -25,6 +29,8 @@ if TYPE_CHECKING:
 
 MAX_WAIT_MS = 750
 """Less than MIGRATE's default timeout, so that a broken replica does not make it fail."""
+MAX_SETSLOT_WAIT_MS = 2000
+"""As in Valkey."""
 
 
 class _Batch(NamedTuple):
@@ -45,16 +51,24 @@ class ImportReplies:
         self._context = context
         self.held: dict[Session, deque[_Batch]] = {}
         """Oldest first. While this has an entry, each turn must end with `sort_output`."""
-        self._restoring: set[Session] = set()
-        """The connections whose next output begins a batch."""
+        self._wait_ms: dict[Session, int] = {}
+        """The connections whose next output begins a batch, and how long that may wait."""
         self.lagging: dict[str, Position] = {}
         """By node ID: the position that a replica has not acknowledged in time."""
 
     def hold(self, session: Session) -> None:
-        """Make the reply to the running command wait, if this node has replicas in a cluster."""
+        """Make the reply to the running RESTORE wait, if this node has replicas in a cluster."""
+        # A Redis source is silent during MIGRATE, and must not be taken for failed.
+        self._hold(session, min(MAX_WAIT_MS, self._context.config.cluster_node_timeout // 2))
+
+    def hold_setslot(self, session: Session) -> None:
+        """Make the reply to SETSLOT IMPORTING wait until the replicas have the mark."""
+        self._hold(session, MAX_SETSLOT_WAIT_MS)
+
+    def _hold(self, session: Session, wait_ms: int) -> None:
         cluster = self._context.cluster
         if cluster is not None and cluster.view.myself.replicas and not self._context.gates.is_durable:
-            self._restoring.add(session)
+            self._wait_ms[session] = wait_ms
             self.held.setdefault(session, deque())
 
     def sort_output(self) -> None:
@@ -66,24 +80,22 @@ class ImportReplies:
             self._take_output(session, batches)
             while batches and not self._awaited_replicas(batches[0]):
                 self._release(session, batches.popleft())
-            if not batches and session not in self._restoring:
+            if not batches and session not in self._wait_ms:
                 del self.held[session]
 
     def _take_output(self, session: Session, batches: deque[_Batch]) -> None:
         if session.out:
-            if session in self._restoring:
-                batches.append(self._begin_batch())
+            if session in self._wait_ms:
+                batches.append(self._begin_batch(self._wait_ms[session]))
             batches[-1].output.extend(session.out)
             session.out = []
             outgoing = self._context.outgoing
             outgoing[:] = [other for other in outgoing if other is not session]
         is_decoding = session.blocked is not None and session.blocked.reason is BlockReason.STEPS
         if not is_decoding:  # a large value takes several turns
-            self._restoring.discard(session)
+            self._wait_ms.pop(session, None)
 
-    def _begin_batch(self) -> _Batch:
-        # A Redis source is silent during MIGRATE, and must not be taken for failed.
-        wait_ms = min(MAX_WAIT_MS, self._context.config.cluster_node_timeout // 2)
+    def _begin_batch(self, wait_ms: int) -> _Batch:
         return _Batch([], self.journal.request_acks(), self._context.keyspace.steady_ms + wait_ms)
 
     def _awaited_replicas(self, batch: _Batch) -> list[str]:
@@ -110,7 +122,7 @@ class ImportReplies:
                     self.lagging[node_id] = batches[0].position
                     self._context.log(
                         Level.WARNING,
-                        f"Replica {node_id} has not acknowledged migrated keys in time. "
+                        f"Replica {node_id} has not acknowledged an import in time. "
                         "Keys are accepted without it until it catches up.",
                     )
 
@@ -119,5 +131,5 @@ class ImportReplies:
         for session in list(self.held):
             self._context.drop(session)
         self.held.clear()
-        self._restoring.clear()
+        self._wait_ms.clear()
         self.lagging.clear()

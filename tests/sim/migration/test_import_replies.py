@@ -123,6 +123,27 @@ def test_a_replica_that_has_heard_of_a_move_only_on_the_bus_is_not_elected():
     assert not slot.replica.server.is_primary
 
 
+@pytest.mark.parametrize("is_pipelined", [False, True])
+def test_a_claim_does_not_overtake_the_replication_stream(is_pipelined):
+    slot = OpenSlot()
+    cluster = slot.cluster
+    cluster.ask(slot.target, "CLUSTER", "BUMPEPOCH")
+    cluster.run(3000)
+    slot.break_link()
+    cluster.connect(slot.target).send(("CLUSTER", "SETSLOT", 0, "STABLE"))  # the replica falls behind
+    cluster.run(200)
+    importing = "CLUSTER", "SETSLOT", 1, "IMPORTING", slot.source.id
+    node = "CLUSTER", "SETSLOT", 1, "NODE", slot.target.id
+    client = cluster.connect(slot.target)
+    if is_pipelined:
+        client.send(importing, node)
+    else:
+        client.exchange([importing], lambda replies: client.send(node))
+    cluster.run(1000)
+    slot.target.kill(loses_power=True)
+    cluster.run_until(lambda: slot.replica.server.is_primary, "the replica takes over")
+
+
 def test_a_write_behind_a_held_reply_waits_for_its_quorum_once_durable_mode_is_on():
     cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=3000)
     target, healthy, cut_off = cluster.shards[0]

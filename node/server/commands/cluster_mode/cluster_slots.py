@@ -24,6 +24,7 @@ from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 
 _RETRY_MS = 100
+_REPLICA_RETRY_MS = 2
 
 
 def cluster_addslots(session: ServerSession, *slots: bytes) -> Reply:
@@ -53,14 +54,18 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
     request = _request(parse_slot(slot), action.lower(), rest)
     if session.is_replay:
         cluster.step(SlotChangedByPrimary(request))
-    elif cluster.machine.must_wait(request, now_ms := session.keyspace.steady_ms) and not session.in_exec:
+    elif not session.in_exec and (delay_ms := _delay_ms(session, request)):
         argv = [b"CLUSTER", b"SETSLOT", slot, action, *rest]
-        session.server.blocked.block(session, Blocked(BlockReason.MIGRATE, now_ms + _RETRY_MS, argv))
+        session.server.blocked.block(
+            session, Blocked(BlockReason.MIGRATE, session.steady_ms + delay_ms, argv)
+        )
         return NO_REPLY
     elif isinstance(request, SetSlotNode) and session.in_exec:
         cluster.request(replace(request, may_wait=False))
     else:
         cluster.request(request)
+        if isinstance(request, SetSlotImporting) and session.can_wait:
+            session.server.import_replies.hold_setslot(session)
     if request.slot not in cluster.view.importing:
         session.server.imported_keys.slot_closed(request.slot)
     if request.slot in cluster.view.releases and not session.is_replay:
@@ -69,8 +74,19 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
     return OK
 
 
+def _delay_ms(session: ServerSession, request: SetSlot) -> int:
+    """Return when to try again if the request must not run yet, or 0.
+
+    NODE must not overtake an IMPORTING of the same pipeline, whose reply still waits for the replicas.
+    """
+    if cluster_of(session).machine.must_wait(request, session.steady_ms):
+        return _RETRY_MS
+    is_overtaking = isinstance(request, SetSlotNode) and session in session.server.import_replies.held
+    return _REPLICA_RETRY_MS if is_overtaking else 0
+
+
 def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
-    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored, because we wait for no replica."""
+    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored."""
     if len(rest) >= 2 and rest[-2].lower() == b"timeout":
         require_integer(rest[-1])
         rest = rest[:-2]

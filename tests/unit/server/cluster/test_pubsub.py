@@ -181,7 +181,7 @@ def test_a_subscription_to_an_importing_slot_is_kept(primary: Member) -> None:
     primary.topology_changes()
     assert client.received() == []
     primary.set_cluster_ok(True)  # a primary that is still starting would wait
-    admin("CLUSTER", "SETSLOT", slot, "NODE", A)
+    primary.client()("CLUSTER", "SETSLOT", slot, "NODE", A)
     primary.topology_changes()
     assert admin("SPUBLISH", channel, "m") == 1
     assert client.received() == [["smessage", channel, "m"]]
