@@ -108,7 +108,7 @@ class ReplicateOpenSlots:
 class PauseWrites:
     """Block writes until `until_ms` or `ResumeWrites`. Reads continue.
 
-    The driver must then step `WritesPaused` with the current offset.
+    The driver steps `WritesPaused` once its offset is final. Until then, each tick repeats this effect.
     """
 
     until_ms: int

@@ -11,7 +11,7 @@ To drive it:
 - Step `Tick` whenever `next_deadline()` is reached. Any step can bring it forward to `timer_deadline()`.
 - If replication has progressed, step `ReplicationProgress` before the next tick or message.
 - Before each tick, step `ReplicasObserved`, and `HealthChanged` if the node's health has changed.
-- Step `WritesPaused` right after performing `PauseWrites`. Only then does the primary announce its final
+- Step `WritesPaused` when `PauseWrites` has taken effect. Only then does the primary announce its final
   offset.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
   for the timestamps that other nodes and clients see.

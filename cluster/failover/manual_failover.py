@@ -116,7 +116,12 @@ def receive_start(context: Context, sender: Node) -> None:
     timeout = context.settings.manual_failover_timeout_ms
     context.manual = ManualFailover(until_ms=context.now_ms + timeout, replica=sender)
     context.log(Level.WARNING, f"Manual failover requested by replica {name_of(sender)}.")
-    context.emit(PauseWrites(context.now_ms + PAUSE_FACTOR * timeout))
+    _request_pause(context)
+
+
+def _request_pause(context: Context) -> None:
+    margin_ms = (PAUSE_FACTOR - 1) * context.settings.manual_failover_timeout_ms
+    context.emit(PauseWrites(context.manual.until_ms + margin_ms))
 
 
 def on_writes_paused(context: Context) -> None:
@@ -133,9 +138,16 @@ def on_progress(context: Context) -> None:
 
 
 def announce(context: Context) -> None:
-    """On the paused primary: send the final offset to the replica. Repeated in every tick."""
-    if context.manual.offset_is_final and context.manual.replica is not None:
+    """On the primary: send the final offset to the replica. Repeated in every tick.
+
+    There is none while a MIGRATE is half done on either side, so we ask the server again.
+    """
+    if context.manual.replica is None:
+        return
+    if context.manual.offset_is_final:
         pings.send_ping(context, context.manual.replica)
+    else:
+        _request_pause(context)
 
 
 def receive_offset(context: FailoverContext, sender: Node, header: Header) -> None:

@@ -1,10 +1,11 @@
-"""Shutdown by command or signal: hand over or wait for the replicas, save a final snapshot, then stop."""
+"""Shutdown by command or signal: hand over, settle what the node owes, save a final snapshot, then stop."""
 
 from __future__ import annotations
 
 import signal
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 import trio
@@ -13,7 +14,6 @@ from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.commands.handover import Handover, begin_handover, owns_slots
 from shoal.node.server.persistence.aof_state import AofMode
-from shoal.node.server.replication.only_copy import why_only_in_memory
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.state.effects import Shutdown
 
@@ -22,23 +22,30 @@ if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.server import Server
     from shoal.node.server.state.session import Session
-    from shoal.node.server.writes.replica import Replica
 
 FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 ONLY_COPY = "The AOF lacks acknowledged writes ({fault}), and no healthy node is known to have them."
 ONLY_COPY_ADVICE = "Repair the disk or add a replica. SHUTDOWN FORCE exits without those writes."
 
 
+class _Stage(Enum):
+    """What a shutdown is waiting for. The stages follow each other in this order."""
+
+    HANDOVER = auto()
+    """With FAILOVER. If it succeeds, the node shuts down as a replica."""
+    MIGRATE = auto()
+    REPLICAS = auto()
+    """Writes are paused from here on."""
+    AOF = auto()
+    SNAPSHOT = auto()
+
+
 class ShutdownSequence:
-    """Runs at most one shutdown at a time.
+    """Runs at most one shutdown at a time. `node/server/obligations.py` explains its waits.
 
-    How it arises: a primary acknowledges a write before its replicas have it. If it then exits, a lagging
-    replica takes over, and the write is lost although nothing failed.
-    The rule: the request pauses writes, and the process exits once every replica has acknowledged the whole
-    replication stream.
-    Why it ends: the wait lasts at most `shutdown-timeout` seconds. SHUTDOWN ABORT cancels it.
-
-    With FAILOVER, a handover comes first. If it succeeds, the node shuts down as a replica.
+    `shutdown-timeout` and NOW limit only the wait for replicas. Redis would finish a running MIGRATE too,
+    because it blocks in it. NOW together with FORCE waits for no other node, and SHUTDOWN ABORT cancels any
+    stage.
 
     The final snapshot is written in slices like any other. Meanwhile the node still serves reads, replicas
     and the cluster bus, and reacts to a second SIGINT.
@@ -62,49 +69,36 @@ class ShutdownSequence:
         """Runs a function in a new task, then finishes a turn."""
         self._signaled: Shutdown | None = None
         """A signal's request, until the next tick."""
-        self._handing_over: tuple[Handover, Shutdown] | None = None
-        self._pending: Shutdown | None = None
-        self._saving: Shutdown | None = None
+        self._request: Shutdown | None = None
+        """The shutdown in progress."""
+        self._stage: _Stage | None = None
+        self._handover: Handover | None = None
+        self._replicas_until_ms = 0
         self._waiting: list[Session] = []
 
     @property
     def has_begun(self) -> bool:
-        return bool(self._signaled or self._handing_over or self._pending or self._saving)
+        return bool(self._signaled or self._request)
 
     def begin(self, request: Shutdown) -> None:
-        """Shut down once the replicas have caught up. NOW skips the wait, even one already in progress."""
+        """Start a shutdown. A further request replaces the one in progress only with NOW or FORCE."""
         server = self.server
         if request.waiting is not None:
             self._waiting.append(request.waiting)
-        if self._saving is not None:
+        if self._stage is _Stage.SNAPSHOT:
             return
         self.log.notice("User requested shutdown...")
-        if server.durable is not None:
-            server.durable.mark_writes()
         if server.loading:
             request = replace(request, save=False, now=True, failover=False)
-        if self._handing_over is not None:
-            if not request.now:
-                return
-        elif request.failover and self._pending is None and (handover := begin_handover(server)):
-            self._handing_over = handover, request
+        if self._request is None:
+            self._handover = begin_handover(server) if request.failover else None
+            self._stage = _Stage.HANDOVER
+        elif request.now:
+            self._handover = None
+        elif not request.force:
             return
-        self._wait_for_replicas(request)
-
-    def _wait_for_replicas(self, request: Shutdown) -> None:
-        server, self._handing_over = self.server, None
-        if request.safe and owns_slots(server):
-            if not request.force:
-                self._fail("This primary owns slots, so it is not safe to shut down. Can't exit.")
-                return
-            self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
-        seconds = server.config.shutdown_timeout
-        if request.now or not seconds or not self._must_wait():
-            self._save_and_stop(request)
-        elif self._pending is None:
-            self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
-            self._pending = request
-            server.pause.shutdown_until_ms = server.keyspace.steady_ms + seconds * 1000
+        self._request = request
+        self._advance(request)
 
     async def handle_signals(self, request_tick: Callable[[], None]) -> None:
         """Shut down on SIGTERM and SIGINT, as `shutdown-on-sigterm` and `shutdown-on-sigint` specify."""
@@ -121,12 +115,12 @@ class ShutdownSequence:
 
     def schedule(self, request: Shutdown) -> None:
         """Start the shutdown at the next tick. A second signal skips the wait for replicas."""
-        now = request.now or self._pending is not None or self._handing_over is not None
+        now = request.now or self._request is not None
         self._signaled = replace(request, now=now)
 
     def _exit_during_save(self) -> bool:
-        """Abandon the final snapshot and exit, on a second SIGINT. Return False if none is in progress."""
-        if self._saving is None:
+        """Exit without the last files, on a second SIGINT. Return False if none is being written."""
+        if self._stage not in (_Stage.AOF, _Stage.SNAPSHOT):
             return False
         self.log.warning("You insist... exiting now.")
         self.snapshots.abort()
@@ -134,65 +128,105 @@ class ShutdownSequence:
         return True
 
     def tick(self) -> None:
-        """Start a scheduled shutdown, and proceed once the wait for replicas is over.
+        """Start a scheduled shutdown, and advance the one in progress.
 
         A snapshot cannot start during a script, because it would hold half of the script's writes. An endless
         script needs SCRIPT KILL or SHUTDOWN NOSAVE.
         """
-        if self._signaled is not None and self._waits_for_script(self._signaled):
-            return
-        if self._signaled is not None:
+        if self._signaled is not None and not self._waits_for_script(self._signaled):
             request, self._signaled = self._signaled, None
             self.begin(request)
-        if self._handing_over is not None:
-            self._continue_after_handover(*self._handing_over)
-        if self._saving is not None and self.server.context.disk_watch.is_hung:
-            self.snapshots.abort()
-            self._end_final_save(self._saving, is_saved=False)
-        if self._pending is None:
-            return
-        if self._must_wait() and self.server.keyspace.steady_ms < self.server.pause.shutdown_until_ms:
-            return
-        self._save_and_stop(self._pending)
-
-    def _continue_after_handover(self, handover: Handover, request: Shutdown) -> None:
-        if handover.is_over(self.server) and not self._waits_for_script(request):
-            if self.server.is_primary:
-                self.log.warning(f"Replica {handover.successor.id} did not take over before the shutdown.")
-            self._wait_for_replicas(request)
+        elif self._request is not None:
+            self._advance(self._request)
 
     def _waits_for_script(self, request: Shutdown) -> bool:
-        return self._should_save(request) and not self.server.rdb.can_snapshot
+        lacks_aof = self.server.aof.state is AofMode.WAITING and request.save is not False
+        needs_snapshot = self._should_save(request) or (lacks_aof and not self.server.loading)
+        return needs_snapshot and not self.server.rdb.can_snapshot
 
     def abort(self, session: Session) -> None:
         """SHUTDOWN ABORT."""
-        if not (self._signaled or self._handing_over or self._pending or self._saving):
+        if not self.has_begun:
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
-        if self._saving is not None:
+        if self._stage is _Stage.SNAPSHOT:
             self.snapshots.abort()
         self.log.notice("Shutdown manually aborted.")
         self._cancel()
         self.server.blocked.end_wait(session, OK)
 
-    def _save_and_stop(self, request: Shutdown) -> None:
-        aof = self.server.aof
-        self._log_replica_lag()
-        if aof.state is AofMode.WAITING and aof.rewriting_since is not None:
-            if not request.force:
-                self._fail("Writing initial AOF, can't exit.")
+    def _advance(self, request: Shutdown) -> None:
+        """Pass through all stages that have nothing left to wait for."""
+        if self._stage is _Stage.HANDOVER:
+            self._await_handover(request)
+        if self._stage is _Stage.MIGRATE:
+            self._await_migrate(request)
+        if self._stage is _Stage.REPLICAS:
+            self._await_replicas(request)
+        if self._stage is _Stage.AOF:
+            self._await_aof(request)
+        elif self._stage is _Stage.SNAPSHOT and self.server.context.disk_watch.is_hung:
+            self.snapshots.abort()
+            self._end_final_save(request, is_saved=False)
+
+    def _await_handover(self, request: Shutdown) -> None:
+        server = self.server
+        if (handover := self._handover) is not None:
+            if not handover.is_over(server) or self._waits_for_script(request):
                 return
-            self.log.warning("Writing initial AOF. Exit anyway.")
-        if self._should_save(request):
+            if server.is_primary:
+                self.log.warning(f"Replica {handover.successor.id} did not take over before the shutdown.")
+        if request.safe and owns_slots(server):
+            if not request.force:
+                self._fail("This primary owns slots, so it is not safe to shut down. Can't exit.")
+                return
+            self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
+        self._stage = _Stage.MIGRATE
+        server.pause.shutdown_is_pending = True
+        if server.obligations.owes_deletions:
+            self.log.notice("Waiting for MIGRATE to end before shutting down.")
+
+    def _await_migrate(self, request: Shutdown) -> None:
+        """Pause writes once no key is in flight."""
+        server = self.server
+        if server.obligations.owes_deletions and not request.abandons_migrations:
+            return
+        if self._waits_for_script(request):
+            return  # it has waited for the same keys
+        if server.durable is not None:
+            server.durable.mark_writes()
+        seconds = 0 if request.now else server.config.shutdown_timeout
+        self._stage = _Stage.REPLICAS
+        self._replicas_until_ms = server.keyspace.steady_ms + seconds * 1000
+        if seconds and server.obligations.owes_replicas:
+            self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
+
+    def _await_replicas(self, request: Shutdown) -> None:
+        server = self.server
+        has_time = not request.now and server.keyspace.steady_ms < self._replicas_until_ms
+        if has_time and server.obligations.owes_replicas:
+            server.pause.shutdown_until_ms = self._replicas_until_ms
+            return
+        server.pause.shutdown_until_ms = UNTIL_IT_ENDS
+        if server.obligations.owes_import_replies and not request.abandons_migrations:
+            return
+        self._log_replica_lag()
+        self._stage = _Stage.AOF
+        if server.obligations.owes_aof:
+            self.log.warning(f"Writing initial AOF{'. Exit anyway' if request.force else ' before exiting'}.")
+
+    def _await_aof(self, request: Shutdown) -> None:
+        if self.server.obligations.owes_aof and not request.force:
+            self.snapshots.abort()  # the rewrite would wait for it
+        elif self._should_save(request):
             self._save_final(request)
         elif self._check_other_copy(request):
             self.stop()
 
     def _check_other_copy(self, request: Shutdown) -> bool:
         """Cancel the shutdown and return False if it would lose writes. FORCE and NOSAVE accept the loss."""
-        server = self.server
         self._sync_aof()
-        fault = why_only_in_memory(server.context, server.aof, server.replication)
+        fault = self.server.obligations.why_only_in_memory()
         if not fault:
             return True
         problem = ONLY_COPY.format(fault=fault)
@@ -219,18 +253,17 @@ class ShutdownSequence:
         """Write the final snapshot. Writes stay paused, because the snapshot would miss them."""
         server = self.server
         self.log.notice("Saving the final RDB snapshot before exiting.")
-        self._pending, self._saving = None, request
-        server.pause.shutdown_until_ms = UNTIL_IT_ENDS
+        self._stage = _Stage.SNAPSHOT
         self.snapshots.abort()
         save = self.snapshots.begin(None, is_last=True)
         was_replica = not server.is_primary
 
         async def run() -> None:
             saved = save is not None and await self.snapshots.run(save, None)
-            if self._saving is not request:
+            if self._request is not request:
                 return  # aborted
             if saved and was_replica and server.is_primary:
-                # It will restart as the primary, and the snapshot lacks what it has replicated meanwhile.
+                # It will restart as the primary, so the snapshot needs its new replication history.
                 self._save_final(request)
             else:
                 self._end_final_save(request, is_saved=saved)
@@ -240,6 +273,8 @@ class ShutdownSequence:
     def _end_final_save(self, request: Shutdown, *, is_saved: bool) -> None:
         if not (is_saved or request.force):
             self._fail("Error trying to save the DB, can't exit.")
+        elif self.server.obligations.owes_aof and not request.force:
+            self._stage = _Stage.AOF  # CONFIG SET has enabled it meanwhile
         elif self._check_other_copy(request):
             self.server.rdb.has_final_snapshot = is_saved
             self.stop()
@@ -251,7 +286,8 @@ class ShutdownSequence:
 
     def _cancel(self, error: str = FAILED) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
-        self._signaled = self._handing_over = self._pending = self._saving = None
+        self._signaled = self._request = self._stage = None
+        self.server.pause.shutdown_is_pending = False
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []
         for session in waiting:
@@ -259,31 +295,17 @@ class ShutdownSequence:
                 self.server.blocked.end_wait(session, CommandError(error))
         self.server.blocked.resume_paused()
 
-    def _must_wait(self) -> bool:
-        """A held reply of durable mode waits even for an absent replica. It may be a job that was popped."""
-        return bool(self._replicas_behind() or self.server.context.awaiting_confirmation)
-
-    def _replicas_behind(self) -> list[Replica]:
-        """Return the online replicas that lag. Only a primary waits for its replicas."""
-        replication = self.server.replication
-        if not self.server.is_primary:
-            return []
-        offset = replication.history.offset
-        return [
-            replica
-            for replica in replication.stream.attached
-            if replica.is_online and not replica.has_applied(offset)
-        ]
-
     def _log_replica_lag(self) -> None:
-        online = sum(replica.is_online for replica in self.server.replication.stream.attached)
-        if not online or not self.server.is_primary:
+        server = self.server
+        replicas = server.obligations.replicas()
+        if not replicas:
             return
-        behind, steady_ms = self._replicas_behind(), self.server.keyspace.steady_ms
+        behind = server.obligations.replicas_behind()
         for replica in behind:
-            missing = self.server.replication.history.offset - replica.acked_offset
+            missing = server.replication.history.offset - replica.acked_offset
             self.log.warning(
                 f"Lagging replica {replica.host}:{replica.port} reported offset {missing} behind master,"
-                f" lag={replica.lag_seconds(steady_ms)}, state={replica.state.value}."
+                f" lag={replica.lag_seconds(server.keyspace.steady_ms)}, state={replica.reported_state}."
             )
-        self.log.notice(f"{online - len(behind)} of {online} replicas are in sync when shutting down.")
+        in_sync = len(replicas) - len(behind)
+        self.log.notice(f"{in_sync} of {len(replicas)} replicas are in sync when shutting down.")

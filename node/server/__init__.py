@@ -14,7 +14,7 @@ A runtime creates one `Server` and drives it in turns:
 Start reading at `server.py`, which creates the parts. They share a `ServerContext`. A SET goes through
 `client_input.py`, `dispatch.py`, `runner.py`, its handler in `node/commands`, and `writes/`. The checks
 are in `gate_table.py`. On a compiled node, it usually runs in `native/` instead. `cluster_wiring.py` adds
-cluster mode.
+cluster mode. `obligations.py` lists what must be done before the node stops or hands over.
 
 This package may import `shoal.cluster` and all of `shoal.node` except the runtime. A contract in
 `pyproject.toml` orders its parts, from `state/` at the bottom to `Server` and the commands at the top.

@@ -54,6 +54,7 @@ def join_cluster(
         health,
         server.sentinel_pubsub,
         server.aof,
+        server.obligations,
     )
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)

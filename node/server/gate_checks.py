@@ -232,6 +232,11 @@ class GateChecks:
             self._blocked.block(session, Blocked(BlockReason.PAUSE, pause.until_ms, argv))
         return is_held
 
+    def hold_migrate(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """MIGRATE already waits for a pause that has yet to begin, which it would delay."""
+        self._blocked.block(session, Blocked(BlockReason.PAUSE, None, argv))
+        return True
+
     def hold_leaving(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         if _is_queued(session, entry):
             return False

@@ -161,6 +161,8 @@ GATES = (
     Gate("pause", all_but("CLIENT|UNPAUSE", "PLAIN-ENTRY", "PLAIN-LINK", "PLAIN-PART"),
          GateChecks.hold_for_pause,
          when=lambda g: g.pause.until_ms, client=lambda c: not c.is_replica_link, script=None),
+    Gate("pending pause", lambda command: command.spec.name == "MIGRATE", GateChecks.hold_migrate,
+         when=lambda g: g.pause.failover_is_pending or g.pause.shutdown_is_pending, script=None),
     Gate("handoff", ALL, GateChecks.hold_leaving,
          when=conditions.HANDOFF.when, script=None),
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,

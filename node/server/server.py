@@ -50,6 +50,7 @@ from shoal.node.server.monitoring.command_timing import CommandTimer
 from shoal.node.server.monitoring.latency import LatencyMonitor
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.monitoring.traffic import Traffic
+from shoal.node.server.obligations import Obligations
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
 from shoal.node.server.replay import Replay
@@ -201,6 +202,7 @@ class Server:
             on_demotion=self._step_down,
             on_full_sync=self._copy_cluster_state,
         )
+        self.obligations = Obligations(context, self.replication, self.aof, self.import_replies.held)
         self.gates.count_good_replicas = self.replication.stream.count_good_replicas
 
         calls = ScriptCalls(context, ScriptSession(self), table, runner, self.acl, self.tracking)

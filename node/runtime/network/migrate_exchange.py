@@ -20,6 +20,7 @@ from __future__ import annotations
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -162,6 +163,8 @@ class Exchange:
         if self._unsent:
             self._send_some()
         if self._failed_to_send:
+            with suppress(TargetFailed):
+                self._receive_some()  # a target that has shut down may have confirmed the first keys
             raise TargetFailed(WRITE_ERROR)
         self._receive_some()
         if self._awaited or self._setup_failed:
@@ -281,7 +284,7 @@ class Exchange:
             self._refused += batch.keys
         elif len(batch.keys) > 1 or self._wants_other_form(batch, refusal):
             self._refused += batch.keys
-        elif self.is_retry and refusal.startswith("BUSYKEY"):
+        elif (self.is_retry or self.request.is_repeat) and refusal.startswith("BUSYKEY"):
             self._present.append(_ValueCheck(batch.keys[0], refusal))
         else:
             self._error = self._error or refusal

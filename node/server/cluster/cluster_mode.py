@@ -75,6 +75,7 @@ from shoal.node.server.cluster.single_shard.single_shard import SingleShard, che
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.config.config import Config
+from shoal.node.server.obligations import Obligations
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
@@ -128,6 +129,7 @@ class ClusterMode:
         health_check: Callable[[], HealthChanged],
         sentinel_pubsub: PubSub,
         aof: AofState,
+        obligations: Obligations,
     ) -> None:
         self._context = context
         self.machine = machine
@@ -139,6 +141,7 @@ class ClusterMode:
         self._blocked_on_keys = blocked_on_keys
         self._postponed = postponed
         self._pubsub = pubsub
+        self._obligations = obligations
         self.settings = machine.settings
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
@@ -397,15 +400,25 @@ class ClusterMode:
             case ReplicateOpenSlots(requests):
                 self._replicate(requests)
             case PauseWrites(until_ms):
-                self._context.gates.pause.failover_until_ms = until_ms
-                self.step(WritesPaused(self._replication.progress().offset))
+                self._pause_writes(until_ms)
             case ResumeWrites():
+                self._context.gates.pause.failover_is_pending = False
                 self._context.gates.pause.failover_until_ms = 0
                 self._blocked_on_keys.clients.resume_paused()
             case AnswerFailover(error):
                 answer_failover(self._blocked_on_keys.clients, error)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
+
+    def _pause_writes(self, until_ms: int) -> None:
+        """Pause for a manual failover, as far as the running migrations allow. Each tick asks again."""
+        pause = self._context.gates.pause
+        pause.failover_is_pending = self._obligations.owes_deletions
+        if pause.failover_is_pending:
+            return
+        pause.failover_until_ms = until_ms
+        if not self._obligations.owes_import_replies:
+            self.step(WritesPaused(self._replication.progress().offset))
 
     def _follow_topology(self) -> None:
         """Update routing after a change of the view, and redirect or wake the clients that it affects."""

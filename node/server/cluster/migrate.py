@@ -4,17 +4,18 @@ The node keeps serving while keys are in flight, however large they are. They ca
 because the copy that was sent would be outdated. A write waits for the migration to end and is then checked
 again (`state/leaving_keys.py`). In cluster mode it is usually redirected.
 
-A failover can intervene. In these cases the keys stay on both nodes, and MIGRATE reports an I/O error:
+A manual failover or a shutdown lets it finish first (`obligations.py`). Two failovers can still intervene:
 
-- This node was demoted. Its dataset must match the new primary's: a key that it deleted by itself would be
-  missing after its next promotion.
-- A manual failover has paused writes. A DEL would come after the announced offset and be lost.
-- The target was failed over. Its successor may lack keys that the target stored while it was cut off.
+- This node was demoted by force. The keys stay on both nodes, and MIGRATE reports an I/O error. Our dataset
+  must match the new primary's: a key that we deleted by ourselves would be missing after our next promotion.
+- The target was failed over. Its successor may lack keys that the target stored while it was cut off, so we
+  send them to the successor too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from shoal.cluster.addressing import Addressing
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
 CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"
 READ_ERROR = "IOERR error or timeout reading from target instance"
-REPLACED_ERROR = "IOERR the target was failed over meanwhile: the keys were sent, but not deleted here"
 FAILOVER_ERROR = "IOERR a failover began meanwhile: the keys were sent, but not deleted here"
 
 
@@ -126,12 +126,19 @@ class KeysInFlight:
             if not held[value_id]:
                 del held[value_id]
 
-    def _was_replaced(self, request: MigrateKeys) -> bool:
-        """Whether one of the target's replicas has taken over."""
+    def _successor_of_target(self, request: MigrateKeys) -> Node | None:
+        """The replica that has replaced the target, if there is one."""
         if self._context.cluster is None or request.towards is None:
-            return False
+            return None
         target = self._context.cluster.view.migrating.get(key_slot(request.keys[0].key))
-        return target not in (None, request.towards)
+        return None if target is request.towards else target
+
+    def _send_again(self, request: MigrateKeys, successor: Node) -> None:
+        """Continue a MIGRATE with the successor of its target. Its keys stay protected throughout."""
+        port = Addressing(tls=self._context.config.tls_cluster).port(successor)
+        self.begin(replace(request, host=successor.ip, port=port, towards=successor, is_repeat=True))
+        self._protected.discard(id(request))
+        self._hold_hashes(request, -1)
 
     def _delete(self, database: Database, keys: Sequence[bytes]) -> None:
         """Delete keys that the target has stored, and propagate that."""
@@ -149,13 +156,14 @@ class KeysInFlight:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
         database = request.session.db
         held = self.is_held(request)
+        should_delete = not request.copy and bool(restored)
+        if should_delete and held and (successor := self._successor_of_target(request)) is not None:
+            self._send_again(request, successor)
+            return
         self._protected.discard(id(request))
         self._release(request.names if held else ())
         self._hold_hashes(request, -1)
-        should_delete = not request.copy and bool(restored)
-        if should_delete and self._was_replaced(request):
-            error = error or REPLACED_ERROR
-        elif should_delete and (self._context.gates.pause.failover_until_ms or not held):
+        if should_delete and not held:
             error = error or FAILOVER_ERROR
         elif should_delete:
             self._delete(database, restored)

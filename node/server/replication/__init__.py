@@ -6,7 +6,7 @@ every write. `open_slot_encoding.py` is the format in which replicas learn of op
 
 On a replica, `primary_link.py` manages the connection. It passes the snapshot to `full_sync_receiver.py` and
 the replication stream to `applier.py`. `last_copy.py` has the old dataset saved first if `provenance.py`
-shows that the two are unrelated. `only_copy.py` tells whether a node with a failing AOF may exit.
+shows that the two are unrelated.
 
 `failover.py` implements FAILOVER; elections are in `cluster/`. The wire protocol is in `node/replication`.
 The parts take the `ServerContext` and their collaborators. None imports `Server`.

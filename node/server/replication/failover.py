@@ -80,6 +80,8 @@ class CoordinatedFailover:
             else:
                 self.abort("Replica never caught up before timeout")
             return
+        if self._context.gates.migrating_keys:
+            return  # MIGRATE has yet to delete them
         replicas, offset = self._stream.attached, self._stream.history.offset
         candidates = replicas if self._target is None else [self._find(self._target)]
         for replica in candidates:

@@ -153,6 +153,7 @@ class FullSyncSender:
         config = self._context.config
         return self._rdb.can_snapshot and (
             not config.repl_diskless_sync
+            or bool(self._context.gates.pause.shutdown_until_ms)  # the shutdown waits for these replicas
             or steady_ms - self._queued_since_ms[options] >= config.repl_diskless_sync_delay * 1000
             or 0 < config.repl_diskless_sync_max_replicas <= len(self._diskless_queues[options])
             or any(replica.skips_delay for replica in self._diskless_queues[options])

@@ -281,16 +281,17 @@ class PrimaryLink:
     def _must_hold(self) -> bool:
         """Input must wait during a suspended script, a load from disk, `KeepDataset` or CLIENT PAUSE.
 
-        In durable mode, it also waits during the final snapshot, which must have all that this node confirms.
+        It also waits during a shutdown, because the final snapshot must have all that this node acknowledges.
         """
         gates = self._context.gates
         is_own_load = self.incoming is not None and self.incoming.blocks_clients
         if gates.is_script_suspended or (gates.loading and not is_own_load):
             return True
+        if gates.pause.shutdown_until_ms:
+            return True
         if self._is_keeping:
             return self._last_copy.is_saving
-        is_stopping = gates.pause.shutdown_until_ms and self._term is not None
-        return self.is_connected and bool(gates.pause.operator_until_ms or is_stopping)
+        return self.is_connected and bool(gates.pause.operator_until_ms)
 
     @property
     def held_bytes(self) -> int:

@@ -17,10 +17,15 @@ class Pause:
     failover_until_ms = FlagInput[int]()
     shutdown_until_ms = FlagInput[int]()
     """When a shutdown stops waiting for replicas."""
+    failover_is_pending = FlagInput[bool]()
+    shutdown_is_pending = FlagInput[bool]()
+    """Whether that pause waits until no keys are in flight. No MIGRATE may start meanwhile."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
         self._operator_until_ms = self._failover_until_ms = self._shutdown_until_ms = 0
+        self._failover_is_pending = False
+        self._shutdown_is_pending = False
         self.until_ms = 0
         """The latest of the deadlines."""
         self.only_writes = True

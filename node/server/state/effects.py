@@ -144,6 +144,11 @@ class Shutdown:
     failover: bool = False
     safe: bool = False
 
+    @property
+    def abandons_migrations(self) -> bool:
+        """Whether to exit in the middle of a MIGRATE, which may leave its keys on both nodes."""
+        return self.now and self.force
+
     @classmethod
     def with_options(cls, waiting: Session | None, options: Container[str]) -> Shutdown:
         """Build the request from the options of SHUTDOWN, in lower case."""
@@ -213,6 +218,8 @@ class MigrateKeys:
     credentials: tuple[bytes, ...] = ()
     towards: Node | None = None
     """The node at this address, if the keys' slot is migrating to it."""
+    is_repeat: bool = False
+    """Whether that node has replaced an earlier target, from which it may have the keys."""
 
     @property
     def names(self) -> list[bytes]:

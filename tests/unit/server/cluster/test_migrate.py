@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
-from shoal.node.server.cluster.migrate import FAILOVER_ERROR, REPLACED_ERROR
+from shoal.node.server.cluster.migrate import FAILOVER_ERROR
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B, E
@@ -43,23 +43,35 @@ def test_a_node_demoted_meanwhile_deletes_nothing(world: World) -> None:
     assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
 
 
-def test_nothing_is_deleted_during_a_failover_pause(world: World) -> None:
-    client = world.client()
+def test_the_failover_command_hands_over_only_with_the_deletion(world: World) -> None:
+    client, replica = world.client(), world.client()
+    history = world.server.replication.history
+    history.keep_backlog(1 << 20)
     request = begin_move(client)
-    world.server.pause.failover_until_ms = world.server.keyspace.now_ms + 1000
+    replica.send(b"PSYNC %b %d\r\n" % (history.replid.encode(), history.offset + 1))
+    assert world.client()("FAILOVER") == "OK"
+    replica.send(b"REPLCONF ACK %d\r\n" % history.offset)
+    assert world.server.is_primary
     world.server.keys_in_flight.finish(request, [b"k"], None)
-    assert client.received() == [FAILOVER_ERROR] and keys_of(world.server) == [b"k"]
-    assert not world.server.gates.migrating_keys
+    assert client.received() == ["OK"] and keys_of(world.server) == []
+    replica.send(b"REPLCONF ACK %d\r\n" % history.offset)
+    assert not world.server.is_primary
 
 
-@pytest.mark.parametrize(("successor", "reply", "left"), [(B, "OK", []), (E, REPLACED_ERROR, [KEY])])
-def test_a_key_is_kept_if_its_target_was_failed_over(successor: str, reply: str, left: list[bytes]) -> None:
+@pytest.mark.parametrize(("error", "reply", "left"), [(None, "OK", []), ("IOERR", "IOERR", [KEY])])
+def test_a_key_is_kept_until_the_successor_of_its_target_has_it(
+    error: str | None, reply: str, left: list[bytes]
+) -> None:
     member, slot = Member(A), key_slot(KEY)
     view, client = member.cluster.view, member.client()
     member.set_cluster_ok(True)
     assert client("CLUSTER", "SETSLOT", slot, "MIGRATING", B) == "OK"
     client.send(encode_command((b"MIGRATE", b"10.0.0.2", b"7000", KEY, b"0", b"1000")))
     request = next(effect for effect in member.server.effects if isinstance(effect, MigrateKeys))
-    view.mark_migrating(slot, view.nodes[successor])
+    view.mark_migrating(slot, view.nodes[E])
     member.server.keys_in_flight.finish(request, [KEY], None)
+    assert client.received() == [] and member.server.gates.migrating_keys == {KEY}
+    repeat = [effect for effect in member.server.effects if isinstance(effect, MigrateKeys)][-1]
+    assert repeat.host == view.nodes[E].ip
+    member.server.keys_in_flight.finish(repeat, [] if error else [KEY], error)
     assert client.received() == [reply] and keys_of(member.server) == left

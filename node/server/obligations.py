@@ -1,0 +1,179 @@
+"""What a node still owes before it may stop, or hand its role to a replica.
+
+How it arises: a node acknowledges work before all of it is done. Replicas and the disk get a write later,
+and MIGRATE deletes a key only after the target has stored it.
+Why it matters: a shutdown or a manual failover that falls in between loses writes, or leaves a key on two
+nodes. A client that deletes such a key then finds the other copy. Nothing has failed in either case.
+The rule: both settle these obligations in this order. A manual failover needs only the first two, because its
+successor catches up by itself, and the old primary keeps running.
+
+| Owed to | What | Why the wait ends |
+|---|---|---|
+| The target of a MIGRATE | The deletion of the keys that it has stored | MIGRATE has a timeout |
+| The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
+| The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
+| The disk | An AOF with the whole dataset, if it is enabled | Its first rewrite succeeds or fails |
+
+Writes are paused after the first row, because the pause freezes the replication stream. Until then only new
+MIGRATEs wait, so two nodes that send keys to each other cannot deadlock.
+
+An atomic migration owes nothing. Its stage is in nodes.conf and on the replicas, and the pause suspends it.
+Nor does a snapshot, or a rewrite of a complete AOF: the final snapshot and the old files replace those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sized
+
+from shoal.node.server.persistence.aof_state import AofMode, AofState
+from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.disk_watch import NO_RESPONSE
+from shoal.node.server.writes.replica import Replica
+
+
+class Obligations:
+    """Reads the state of other parts, and changes nothing. `held_imports` is `ImportReplies.held`."""
+
+    def __init__(
+        self, context: ServerContext, replication: Replication, aof: AofState, held_imports: Sized
+    ) -> None:
+        self._context = context
+        self._gates = context.gates
+        self._replication = replication
+        self._aof = aof
+        self._held_imports = held_imports
+
+    # --- to the other side of a migration ----------------------------------------------------------
+
+    @property
+    def owes_deletions(self) -> bool:
+        """Whether MIGRATE has keys in flight, which the target may have stored already."""
+        return bool(self._gates.migrating_keys)
+
+    @property
+    def owes_import_replies(self) -> bool:
+        """Whether a source may be waiting to hear of keys that are stored here.
+
+        Durable mode holds those replies like all others. They count only while confirmations still arrive.
+        """
+        if self._held_imports:
+            return True
+        cluster = self._context.cluster
+        if cluster is None or not cluster.view.importing:
+            return False
+        is_confirming = not (self._gates.cannot_confirm or self._gates.durability_problem)
+        return is_confirming and bool(self._context.awaiting_confirmation)
+
+    # --- to the replicas ---------------------------------------------------------------------------
+
+    @property
+    def owes_replicas(self) -> bool:
+        """Whether a running replica lacks writes.
+
+        A held reply of durable mode waits even for an absent replica. It may be a job that was popped.
+        """
+        return bool(
+            self.replicas_behind() or self._awaits_connection() or self._context.awaiting_confirmation
+        )
+
+    def replicas(self) -> list[Replica]:
+        """Return a primary's replicas in any state, but no tool that only wants a snapshot."""
+        if not self._gates.is_primary:
+            return []
+        return [replica for replica in self._replication.stream.attached if not replica.wants_snapshot_only]
+
+    def replicas_behind(self) -> list[Replica]:
+        """Return those of `replicas` that have not acknowledged all writes."""
+        offset = self._replication.history.offset
+        return [replica for replica in self.replicas() if not replica.has_applied(offset)]
+
+    def _awaits_connection(self) -> bool:
+        """Whether a replica runs but has yet to connect, as after a restart or a failover.
+
+        Some servers do not give their node ID, so the replicas are only counted.
+        """
+        cluster = self._context.cluster
+        if cluster is None or not self._gates.is_primary:
+            return False
+        if cluster.view.refuses_psync or self._gates.durability_problem:
+            return False  # it may have newer data than ours
+        running = sum(node.is_working for node in cluster.view.myself.replicas)
+        return running > len(self.replicas())
+
+    # --- to the disk -------------------------------------------------------------------------------
+
+    @property
+    def owes_aof(self) -> bool:
+        """Whether the AOF awaits its first rewrite, and that can still succeed.
+
+        That is so after CONFIG SET appendonly yes, and after a full sync. A restart would load no data, or
+        the dataset from before.
+        """
+        return self._aof.state is AofMode.WAITING and not self._aof_fault()
+
+    def why_only_in_memory(self) -> str:
+        """Return the disk fault that leaves the only copy of some writes in memory, or an empty string.
+
+        How it arises: the AOF fails, and then the shard's other nodes are lost.
+        Why it matters: the natural repair is to stop the node and enlarge its volume.
+        The rule: the node refuses to exit unless another node has those writes. A replica relies on its
+        primary, whatever the state of that node's disk. A primary relies only on a replica that reports no
+        fault. So if all nodes of a shard are stopped at once on full disks, the primary stays.
+
+        A node with only snapshots needs no such rule: it never exits after its final snapshot has failed.
+        """
+        fault = self._aof_fault()
+        if not fault or self._is_spare():
+            return ""
+        if self._replication.primary_link is None:
+            has_other_copy = self._has_current_replica()
+        else:
+            has_other_copy = self._has_current_primary()
+        return "" if has_other_copy else fault
+
+    def _aof_fault(self) -> str:
+        """Return why the AOF lacks writes and will not get them soon, or an empty string."""
+        aof = self._aof
+        if aof.state is AofMode.OFF:
+            return ""
+        if self._context.disk_watch.is_hung and (aof.synced < aof.appended or not aof.is_whole):
+            return aof.error or NO_RESPONSE
+        if aof.is_whole:
+            return aof.error or ""
+        if aof.rewriting_since is not None:
+            return ""
+        may_start = self._replication.markers.may_confirm and not self._gates.is_script_suspended
+        if may_start and aof.last_rewrite_ok:
+            return ""
+        return aof.error or "it cannot be created"
+
+    def _is_spare(self) -> bool:
+        cluster = self._context.cluster
+        if cluster is None or len(self._context.keyspace):
+            return False
+        return not cluster.view.myself.shard_primary.slot_count
+
+    def _has_current_replica(self) -> bool:
+        broken: set[str] = set()
+        if (cluster := self._context.cluster) is not None:
+            replicas = cluster.view.myself.replicas
+            broken = {node.id for node in replicas if node.is_failing or cluster.is_broken(node)}
+        offset = self._replication.history.offset
+        return any(
+            replica.has_applied(offset) and replica.node_id not in broken for replica in self.replicas()
+        )
+
+    def _has_current_primary(self) -> bool:
+        """Whether our primary runs, and has all that we have. A link to a dead machine may stay up."""
+        context = self._context
+        link = self._replication.primary_link
+        assert link is not None
+        primary = context.cluster.view.myself.primary if context.cluster is not None else None
+        if primary is not None:
+            is_current = link.is_connected or primary.replication_offset >= self._replication.history.offset
+            return primary.is_working and is_current
+        if not link.is_connected or link.last_seen_ms is None:
+            return False
+        silent_seconds = (context.keyspace.steady_ms - link.last_seen_ms) / 1000
+        return silent_seconds <= 2 * context.config.repl_ping_replica_period
