@@ -16,7 +16,16 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.choice import find_server
 from shoal.cli.tasks import first_of, stop_signals
-from shoal.cli.torture.options import LAYOUT_FAULTS, MOVING_FAULTS, OVERLAPPING_FAULTS, SYNC_FAULTS, FaultKind
+from shoal.cli.torture.checkers import Anomaly
+from shoal.cli.torture.options import (
+    LAYOUT_FAULTS,
+    MOVING_FAULTS,
+    MULTI_SHARD_OPERATIONS,
+    OVERLAPPING_FAULTS,
+    PLANNED_OPERATIONS,
+    SYNC_FAULTS,
+    FaultKind,
+)
 from shoal.cli.torture.plan import Settings
 from shoal.cli.torture.report import describe_round, print_counts, print_round, save_round
 from shoal.cli.torture.results import Incident, Round
@@ -40,13 +49,22 @@ def _read_faults(options: Namespace, primaries: int, replicas: int) -> list[Faul
         (SYNC_FAULTS, "--maxmemory and replicas", options.maxmemory and replicas),
         (OVERLAPPING_FAULTS, "--durable", options.durable),
         (LAYOUT_FAULTS, "--self-managing", options.self_managing),
-        (MOVING_FAULTS, "several shards", primaries > 1),
+        ((*MOVING_FAULTS, *MULTI_SHARD_OPERATIONS), "several shards", primaries > 1),
     )
     unmet = {kind: need for kinds, need, is_met in needs if not is_met for kind in kinds}
     for kind in options.faults or ():
         if kind in unmet:
             raise CliError(f"the fault {kind} needs {unmet[kind]}")
-    return options.faults or [kind for kind in FaultKind if kind not in unmet]
+    return options.faults or [kind for kind in FaultKind if kind not in (*unmet, *PLANNED_OPERATIONS)]
+
+
+def _check_planned(settings: Settings) -> None:
+    """Raise CliError for what a round of planned operations does not support."""
+    for kind in settings.faults:
+        if kind not in (*PLANNED_OPERATIONS, FaultKind.RESHARD, FaultKind.KILL):
+            raise CliError(f"planned operations can be mixed with kill, but not with {kind}")
+    if settings.self_managing or settings.wait or settings.maxmemory:
+        raise CliError("planned operations do not work with --self-managing, --wait or --maxmemory")
 
 
 def read_settings(options: Namespace) -> Settings:
@@ -59,7 +77,7 @@ def read_settings(options: Namespace) -> Settings:
         raise CliError("--self-managing needs replicas; leave out --replicas 0")
     if options.self_managing and (options.wait or options.maxmemory):
         raise CliError("--wait and --maxmemory need shards that keep their size; leave out --self-managing")
-    return Settings(
+    settings = Settings(
         program=find_server(options.server),
         directives=options.directives,
         primaries=primaries,
@@ -77,6 +95,9 @@ def read_settings(options: Namespace) -> Settings:
         wait=options.wait,
         maxmemory=(options.maxmemory or 0) << 20,
     )
+    if settings.is_planned:
+        _check_planned(settings)
+    return settings
 
 
 async def run_torture(options: Namespace, printer: Printer) -> int:
@@ -126,6 +147,8 @@ async def _run_rounds(settings: Settings, seeds: range, logs: str | None, printe
         print_counts(totals, availability, printer)
     if totals["lost"]:
         printer.warning(f"Lost {totals['lost']:,} of {totals['acknowledged_writes']:,} acknowledged writes.")
+    if undone := totals[Anomaly.UNDONE_POP] + totals[Anomaly.UNDONE_DELETION]:
+        printer.warning(f"{undone:,} acknowledged pops or deletions were undone.")
     if failed:
         printer.error(f"The test failed. To repeat the faults, use --seed {' or '.join(failed)}.")
     else:

@@ -30,6 +30,10 @@ class Anomaly(StrEnum):
     """A read saw a write that is not in the final list."""
     STALE_READ = "stale_read"
     """A read missed a surviving write that had already been acknowledged or read."""
+    UNDONE_POP = "undone_pop"
+    """A popped value has returned to its queue. Only the workload of planned operations removes data."""
+    UNDONE_DELETION = "undone_deletion"
+    """A deleted key has returned."""
 
 
 @dataclass(frozen=True, slots=True)

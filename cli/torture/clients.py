@@ -13,14 +13,16 @@ from random import Random
 
 import trio
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.client import Client, Command, connect
 from shoal.cli.topology.discovery import expect_list
 from shoal.cli.torture.history import REDIRECTS, History, Operation, Outcome
+from shoal.cli.torture.planned.queue_workload import Consumer, Producer, QueueHistory
 from shoal.cli.torture.testbed import NO_LOGIN, Node, Testbed
 from shoal.cli.torture.workload import KeyRequest, Workload
 
 Clock = Callable[[], float]
+RequestSource = Workload | Producer | Consumer
 
 _TIMEOUTS = (1.0, 10.0)
 """One client of a slot soon looks for a new primary. The other waits for the old primary's late reply."""
@@ -32,12 +34,21 @@ _MAX_ATTEMPTS = 3
 @asynccontextmanager
 async def running_clients(testbed: Testbed, history: History, seed: int, clock: Clock) -> AsyncIterator[None]:
     """Run the workload until the block ends."""
-    workloads = [Workload(Random(b"%d %s" % (seed, tag)), [tag]) for tag in testbed.settings.tags]
+    sources = [each for tag in testbed.settings.tags for each in _request_sources(tag, history, seed, clock)]
     async with trio.open_nursery() as nursery:
         for number in range(testbed.settings.clients):
-            nursery.start_soon(_SlotClient(number, testbed, history, clock).run, workloads[number // 2])
+            nursery.start_soon(_SlotClient(number, testbed, history, clock).run, sources[number])
         yield
         nursery.cancel_scope.cancel()
+
+
+def _request_sources(tag: bytes, history: History, seed: int, clock: Clock) -> list[RequestSource]:
+    """Return the sources for the two clients of a slot. The kind of history selects the workload."""
+    random = Random(b"%d %s" % (seed, tag))
+    if isinstance(history, QueueHistory):
+        return [Producer(random, tag, history, clock), Consumer(tag)]
+    shared = Workload(random, [tag])
+    return [shared, shared]
 
 
 class _SlotClient:
@@ -51,7 +62,7 @@ class _SlotClient:
         self._owner = testbed.nodes[number % len(testbed.nodes) if testbed.settings.plain else 0]
         self._links: dict[Node, Client] = {}
 
-    async def run(self, workload: Workload) -> None:
+    async def run(self, workload: RequestSource) -> None:
         """Send requests until cancelled. After a failure, try a random node."""
         pace = self._testbed.settings.pace
         try:
@@ -107,7 +118,13 @@ class _SlotClient:
         link = self._links[node]
         prefix: list[Command] = [("ASKING",)] if is_asking else []
         operation = self._history.invoke(request, self._number, node.name, self._clock())
-        replies = await link.call_many([*prefix, *operation.commands()], timeout=self._timeout)
+        try:
+            replies = await link.call_many([*prefix, *operation.commands()], timeout=self._timeout)
+        except ConnectionLostError:
+            # A command can still run after a timeout, or after a proxy has forwarded it.
+            if self._clock() - operation.invoked < self._timeout and not settings.plain:
+                operation.ends_before = len(self._history.operations)
+            raise
         self._history.complete(operation, replies[len(prefix) :], self._clock())
         if settings.wait and request.is_write and operation.outcome is Outcome.ACKNOWLEDGED:
             copies = await link.call("WAIT", settings.replicas, _WAIT_MS, timeout=self._timeout)

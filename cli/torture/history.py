@@ -46,6 +46,12 @@ class Operation:
     """For an acknowledged write, the new length of each list."""
     lists: Sequence[list[bytes]] = ()
     """For an acknowledged read, the contents of each list."""
+    ends_before: int = NEVER
+    """An unknown outcome was decided before the operation with this number began. The client sets this."""
+
+    @property
+    def is_read(self) -> bool:
+        return not self.request.is_write
 
     @property
     def value(self) -> bytes:
@@ -61,12 +67,14 @@ class Operation:
             commands = [(b"LRANGE", key, b"0", b"-1") for key in self.request.keys]
         return commands if len(commands) == 1 else [(b"MULTI",), *commands, (b"EXEC",)]
 
-    def __str__(self) -> str:
+    def describe_request(self) -> str:
         action = f"append of {self.number} to" if self.request.is_write else "read of"
-        keys = b" and ".join(self.request.keys).decode()
+        return f"{action} {b' and '.join(self.request.keys).decode()}"
+
+    def __str__(self) -> str:
         outcome = "confirmed by WAIT" if self.is_confirmed else self.outcome
         error = f" ({self.error})" if self.error else ""
-        return f"{action} {keys} on {self.node} at {self.invoked:.3f}: {outcome}{error}"
+        return f"{self.describe_request()} on {self.node} at {self.invoked:.3f}: {outcome}{error}"
 
 
 class History:
@@ -90,7 +98,7 @@ class History:
             operation.error = str(next(reply for reply in replies if isinstance(reply, ReplyError)))
             if last.code in _REFUSALS:
                 operation.outcome = Outcome.FAILED
-        elif _store_results(operation, last if len(replies) > 1 and isinstance(last, list) else [last]):
+        elif self.store_results(operation, last if len(replies) > 1 and isinstance(last, list) else [last]):
             operation.outcome = Outcome.ACKNOWLEDGED
             operation.precedes = len(self.operations)
         else:
@@ -100,14 +108,13 @@ class History:
         """Return the keys whose final contents the checkers need."""
         return list({key: None for operation in self.operations for key in operation.request.keys})
 
-
-def _store_results(operation: Operation, results: list[Reply]) -> bool:
-    """Store the results in the operation. Return whether each key has one of the right type."""
-    if operation.request.is_write:
-        operation.lengths = [result for result in results if isinstance(result, int)]
-    else:
-        operation.lists = [values for values in map(list_values, results) if values is not None]
-    return len(operation.lengths or operation.lists) == len(operation.request.keys)
+    def store_results(self, operation: Operation, results: list[Reply]) -> bool:
+        """Store the results in the operation. Return whether each key has one of the right type."""
+        if operation.request.is_write:
+            operation.lengths = [result for result in results if isinstance(result, int)]
+        else:
+            operation.lists = [values for values in map(list_values, results) if values is not None]
+        return len(operation.lengths or operation.lists) == len(operation.request.keys)
 
 
 def list_values(reply: Reply) -> list[bytes] | None:

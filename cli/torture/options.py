@@ -16,6 +16,8 @@ _EXAMPLES = """examples:
   shoal torture --plain --durable
   shoal torture --self-managing --plain --durable
   shoal torture --maxmemory 32
+  shoal torture --faults planned --node-timeout 3000
+  shoal torture --faults planned,kill --server valkey-server
   shoal torture --server redis-server --faults cut --wait
   shoal torture --seed 7 -- --appendonly no        extra directives for every node"""
 
@@ -35,6 +37,15 @@ class FaultKind(StrEnum):
     WIPE = "wipe"
     LAYOUT = "layout"
     LAYOUT_WIPE = "layout-wipe"
+    STOP = "stop"
+    START = "start"
+    FAILOVER = "failover"
+    KEY_RESHARD = "key-reshard"
+    INTERRUPTED_RESHARD = "interrupted-reshard"
+    FIX = "fix"
+    ADD_NODE = "add-node"
+    MOVE_NODE = "move-node"
+    REMOVE_NODE = "remove-node"
 
 
 OVERLAPPING_FAULTS = (
@@ -48,9 +59,23 @@ SYNC_FAULTS = (FaultKind.SLOW_SYNC, FaultKind.STALLED_SYNC)
 """These need a dataset that does not fit into the buffers of a connection."""
 LAYOUT_FAULTS = (FaultKind.WIPE, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
 """Only a cluster that manages itself recovers from these without a command."""
-SINGLE_FAULTS = tuple(
-    kind for kind in FaultKind if kind not in (*OVERLAPPING_FAULTS, *SYNC_FAULTS, *LAYOUT_FAULTS)
+SINGLE_FAULTS = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.CUT, FaultKind.ONE_WAY, FaultKind.RESHARD)
+MULTI_SHARD_OPERATIONS = (
+    FaultKind.KEY_RESHARD,
+    FaultKind.INTERRUPTED_RESHARD,
+    FaultKind.ADD_NODE,
+    FaultKind.MOVE_NODE,
+    FaultKind.REMOVE_NODE,
 )
+PLANNED_OPERATIONS = (
+    FaultKind.STOP,
+    FaultKind.START,
+    FaultKind.FAILOVER,
+    FaultKind.FIX,
+    *MULTI_SHARD_OPERATIONS,
+)
+"""Any of these makes a round one of planned operations, which may also have `reshard` and `kill`."""
+_ALL_PLANNED = "planned"
 MOVING_FAULTS = (FaultKind.RESHARD, FaultKind.LAYOUT, FaultKind.LAYOUT_WIPE)
 """These move slots between shards."""
 
@@ -95,7 +120,9 @@ def add_torture_command(
         help=f"kinds of faults (default {', '.join(SINGLE_FAULTS)}; "
         f"with --durable also {', '.join(OVERLAPPING_FAULTS)}; "
         f"with --self-managing also {', '.join(LAYOUT_FAULTS)}; "
-        f"with --maxmemory also {', '.join(SYNC_FAULTS)})",
+        f"with --maxmemory also {', '.join(SYNC_FAULTS)}); "
+        f"or planned operations, with or without kill ({_ALL_PLANNED} stands for reshard, "
+        f"{', '.join(PLANNED_OPERATIONS)})",
     )
     add(
         "--maxmemory",
@@ -136,7 +163,9 @@ def _add_numbers(parser: argparse.ArgumentParser) -> None:
 
 
 def _fault_kinds(text: str) -> list[FaultKind]:
+    known = {kind.value: [kind] for kind in FaultKind}
+    known[_ALL_PLANNED] = [FaultKind.RESHARD, *PLANNED_OPERATIONS]
     try:
-        return [FaultKind(word.strip()) for word in text.split(",")]
-    except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a list of {', '.join(FaultKind)}") from None
+        return [kind for word in text.split(",") for kind in known[word.strip()]]
+    except KeyError:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a list of {', '.join(known)}") from None

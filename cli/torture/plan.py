@@ -8,7 +8,7 @@ from itertools import islice
 from math import ceil
 from random import Random
 
-from shoal.cli.torture.options import FaultKind
+from shoal.cli.torture.options import PLANNED_OPERATIONS, FaultKind
 from shoal.cli.torture.workload import spread_tags
 from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
@@ -39,6 +39,16 @@ class Settings:
     @property
     def is_single_shard(self) -> bool:
         return self.primaries == 1
+
+    @property
+    def is_planned(self) -> bool:
+        """Whether the round has planned operations, with their own schedule and workload."""
+        return any(kind in PLANNED_OPERATIONS for kind in self.faults)
+
+    @property
+    def spares(self) -> int:
+        """The number of nodes that wait outside the cluster until they are added."""
+        return 2 if FaultKind.ADD_NODE in self.faults else 0
 
     @property
     def data_nodes(self) -> int:

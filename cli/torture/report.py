@@ -23,6 +23,8 @@ _TITLES = {
     Anomaly.TORN: "torn transactions",
     Anomaly.UNDONE_READ: "undone reads",
     Anomaly.STALE_READ: "stale reads",
+    Anomaly.UNDONE_POP: "undone pops",
+    Anomaly.UNDONE_DELETION: "undone deletions",
 }
 
 
@@ -87,8 +89,11 @@ def print_counts(counts: Mapping[str, int], availability: float, printer: Printe
         printer.line(f"WAIT          {confirmed:,} confirmed, {counts['lost_confirmed']:,} of them lost")
     if "evicted_keys" in counts:
         printer.line(f"filler keys   {counts['filler_keys']:,} written, {counts['evicted_keys']:,} evicted")
+    if "incomplete_operations" in counts:
+        incomplete = counts["incomplete_operations"]
+        printer.line(f"operations    {counts['faults']:,} begun, {incomplete:,} not completed")
     printer.line(f"availability  {availability:.1%}")
-    found = [f"{title}: {counts[anomaly]:,}" for anomaly, title in _TITLES.items() if counts[anomaly]]
+    found = [f"{title}: {counts[anomaly]:,}" for anomaly, title in _TITLES.items() if counts.get(anomaly)]
     printer.line(f"findings      {', '.join(found) or 'none'}")
     printer.line()
 

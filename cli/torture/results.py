@@ -69,15 +69,20 @@ class Round:
     findings: list[Finding] = field(default_factory=list)
     evictions: list[Evictions] = field(default_factory=list)
     footprints: list[Footprint] = field(default_factory=list)
+    is_shoal: bool = False
+    incomplete_operations: int = 0
+    """Planned operations that were impossible, were refused or timed out."""
     problems: list[str] = field(default_factory=list)
     """What went wrong outside the history, such as a crash or a replica with different data."""
 
     def is_violation(self, finding: Finding) -> bool:
         """Whether the finding breaks a guarantee. Asynchronous replication may drop recent writes."""
+        if self.is_shoal and self.settings.is_planned and FaultKind.KILL not in self.settings.faults:
+            return True  # only Shoal promises that planned operations lose nothing
         match finding.anomaly:
             case Anomaly.LOST:
                 return self.settings.durable or finding.operations[0].is_confirmed
-            case Anomaly.UNDONE_READ:
+            case Anomaly.UNDONE_READ | Anomaly.UNDONE_POP | Anomaly.UNDONE_DELETION:
                 return self.settings.durable
             case Anomaly.STALE_READ:
                 return self.settings.linearizable_reads
@@ -110,11 +115,15 @@ class Round:
         counts = {f"{outcome}_{kind}": 0 for kind in ("writes", "reads") for outcome in Outcome}
         counts |= dict.fromkeys(["confirmed_writes", *Anomaly, "lost_confirmed"], 0)
         for operation in self.history.operations:
-            counts[f"{operation.outcome}_{'writes' if operation.request.is_write else 'reads'}"] += 1
+            counts[f"{operation.outcome}_{'reads' if operation.is_read else 'writes'}"] += 1
             counts["confirmed_writes"] += operation.is_confirmed
         for finding in self.findings:
             counts[finding.anomaly] += 1
             counts["lost_confirmed"] += finding.anomaly is Anomaly.LOST and finding.operations[0].is_confirmed
+        if self.settings.is_planned:
+            counts["incomplete_operations"] = self.incomplete_operations
+        else:
+            del counts[Anomaly.UNDONE_POP], counts[Anomaly.UNDONE_DELETION]
         if self.settings.maxmemory:
             counts["filler_keys"] = sum(each.written_keys for each in self.evictions)
             counts["evicted_keys"] = sum(each.evicted_keys for each in self.evictions)

@@ -11,7 +11,9 @@ from pathlib import Path
 import trio
 
 from shoal.cli.errors import CliError, OutputError
+from shoal.cli.network.client import connected
 from shoal.cli.tasks import first_of
+from shoal.cli.topology.info import read_info
 from shoal.cli.torture.checkers import check
 from shoal.cli.torture.clients import Clock, running_clients
 from shoal.cli.torture.convergence import read_final_lists, wait_for_recovery
@@ -19,9 +21,12 @@ from shoal.cli.torture.faults import owner_of, prepare
 from shoal.cli.torture.full_nodes import FullNodes
 from shoal.cli.torture.options import MOVING_FAULTS, FaultKind
 from shoal.cli.torture.plan import Fault, Settings, plan_faults
+from shoal.cli.torture.planned.queue_checker import check_queues
+from shoal.cli.torture.planned.queue_workload import QueueHistory
+from shoal.cli.torture.planned.series import Operator
 from shoal.cli.torture.results import Evictions, Incident, Round
 from shoal.cli.torture.spared_node import divert, measure
-from shoal.cli.torture.testbed import Testbed, open_testbed
+from shoal.cli.torture.testbed import NO_LOGIN, Testbed, open_testbed
 
 _STALL_PROBE_SECONDS = 0.1
 _SETTLE_SECONDS = 0.5
@@ -44,32 +49,45 @@ async def run_round(
             testbed = await stack.enter_async_context(open_testbed(settings, directory))
             await testbed.form()
             view = await wait_for_recovery(testbed)
+            is_shoal = await _runs_shoal(testbed)
             full_nodes = FullNodes(testbed, view, seed) if settings.maxmemory else None
             if full_nodes is not None:
                 await full_nodes.fill()
         except CliError as problem:
             await stack.aclose()  # or the testbed's nursery would wrap the error in a group
             raise StartError(str(problem), problem.details) from problem
-        result = Round(settings, seed, datetime.now().astimezone())
+        result = Round(settings, seed, datetime.now().astimezone(), is_shoal=is_shoal)
+        if settings.is_planned:
+            result.history = QueueHistory()
         origin = trio.current_time()
 
         def clock() -> float:
             return trio.current_time() - origin
 
+        async def disturb() -> None:
+            if settings.is_planned:
+                await Operator(testbed, result, clock, announce).run()
+            else:
+                await _inject_faults(testbed, result, clock, announce, full_nodes)
+
         fillers = [partial(full_nodes.keep_writing, tag) for tag in settings.tags] if full_nodes else []
         async with running_clients(testbed, result.history, seed, clock):
             with _recording_problems(result):
-                await first_of(
-                    lambda: _inject_faults(testbed, result, clock, announce, full_nodes),
-                    lambda: _measure_stalls(result),
-                    *fillers,
-                )
+                await first_of(disturb, lambda: _measure_stalls(result), *fillers)
         result.seconds = clock()
         result.final = dict.fromkeys(result.history.used_keys())
         with _recording_problems(result):
             await read_final_lists(testbed, result.final)
-    result.findings = check(result.history, result.final)
+    if isinstance(result.history, QueueHistory):
+        result.findings = check_queues(result.history, result.final)
+    else:
+        result.findings = check(result.history, result.final)
     return result
+
+
+async def _runs_shoal(testbed: Testbed) -> bool:
+    async with connected(testbed.nodes[0].address, NO_LOGIN) as link:
+        return "shoal_version" in await read_info(link, "server")
 
 
 async def _inject_faults(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.settings import initial_settings, write_settings
 from shoal.cli.local.state import CONFIG_FILE, LOG_FILE, SETTINGS_FILE, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -28,6 +28,7 @@ from shoal.cli.torture.proxies import Network
 
 NO_LOGIN = Credentials()
 _START_TIMEOUT = 60.0
+_STOP_TIMEOUT = 60.0
 _BAN_TIMEOUTS = 5
 """A node that was replaced during a fault may return after this many node timeouts, instead of a minute."""
 
@@ -104,7 +105,10 @@ class Testbed:
     def __init__(self, settings: Settings, directory: Path, nodes: Sequence[Node], network: Network) -> None:
         self.settings = settings
         self.directory = directory
-        self.nodes = nodes
+        members = len(nodes) - settings.spares
+        self.nodes = list(nodes[:members])
+        self.spares = list(nodes[members:])
+        """Nodes without a process or data, which a planned operation may add to `nodes`."""
         self.network = network
         self.by_port = {address.port: node for node in nodes for address in (node.address, node.announced)}
         self.layout = settings.layouts[0]
@@ -153,14 +157,36 @@ class Testbed:
         await until(lambda: node.process is None or node.process.poll() is not None)
         node.process = None
 
+    async def shut_down(self, node: Node) -> bool:
+        """Stop a node cleanly. Returns False if it refuses. Raises CliError if it hangs or fails."""
+        node.require_running()
+        process = node.process
+        assert process is not None
+        with trio.move_on_after(_STOP_TIMEOUT):
+            try:
+                async with connected(node.address, NO_LOGIN) as link:
+                    await link.call("SHUTDOWN", timeout=_STOP_TIMEOUT)
+            except ReplyError:
+                return False
+            except ConnectionLostError:
+                await until(lambda: process.poll() is not None)
+        if (status := process.poll()) is None:
+            raise CliError(f"{node.name} did not stop in {_STOP_TIMEOUT:g} seconds", log_tail(node.node_dir))
+        if status:
+            raise CliError(f"{node.name} stopped with status {status}", log_tail(node.node_dir))
+        for port in node.proxies:
+            self.network.close_proxy(port)
+        node.process = None
+        return True
+
 
 @asynccontextmanager
 async def open_testbed(settings: Settings, directory: Path) -> AsyncIterator[Testbed]:
     """Reserve the nodes' ports and write their files. The end of the block kills their processes."""
     with ExitStack() as cleanup:
-        count = settings.data_nodes + settings.witnesses
+        count = settings.data_nodes + settings.witnesses + settings.spares
         nodes = [Node(number, directory, cleanup, is_plain=settings.plain) for number in range(1, count + 1)]
-        for witness in nodes[settings.data_nodes :]:
+        for witness in nodes[settings.data_nodes :][: settings.witnesses]:
             witness.fixed_directives["--cluster-witness"] = "yes"
         common = _self_managing_directives(settings, nodes) if settings.self_managing else {}
         for node in nodes:
@@ -197,6 +223,8 @@ def _prepare(node: Node, settings: Settings) -> None:
             ) from problem
     directives = initial_settings(NO_LOGIN, node_timeout_ms=settings.node_timeout_ms, with_password=False)
     directives["appendonly"] = "yes"
+    if settings.is_planned:
+        del directives["repl-diskless-sync-delay"]  # the default leaves a full sync pending for seconds
     if settings.is_single_shard:
         directives |= {"cluster-single-shard": "yes", "cluster-replicas-vote": "yes"}
     if settings.self_managing:

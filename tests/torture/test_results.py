@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.torture.checkers import Anomaly, check
-from shoal.cli.torture.options import LAYOUT_FAULTS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
+from shoal.cli.torture.options import LAYOUT_FAULTS, PLANNED_OPERATIONS, SINGLE_FAULTS, SYNC_FAULTS, FaultKind
 from shoal.cli.torture.plan import plan_faults
 from shoal.cli.torture.report import describe_round
 from shoal.cli.torture.results import Evictions, Incident, Round
@@ -42,7 +42,7 @@ def test_a_durable_round_has_the_overlapping_faults_too():
     def kinds(*options):
         return {fault.kind for fault in plan_faults(settings_of("--durable", *options), 1)}
 
-    assert kinds() == set(FaultKind) - {*SYNC_FAULTS, *LAYOUT_FAULTS}
+    assert kinds() == set(FaultKind) - {*SYNC_FAULTS, *LAYOUT_FAULTS, *PLANNED_OPERATIONS}
     assert kinds("--maxmemory", "8") == kinds() | set(SYNC_FAULTS)
     assert kinds("--self-managing") == kinds() | set(LAYOUT_FAULTS)
 
