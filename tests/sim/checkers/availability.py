@@ -8,6 +8,9 @@ the members and the term. A shard can serve safely if a majority of the voters w
   replica that was in sync within the validity limit before the primary failed, and has kept that data in
   memory, in its AOF or in the snapshot of a shutdown. It must know of all its primary's slots, and have
   been connected during or after their import. If all its nodes work, whatever they have is its data.
+  Where waiting for the primary may save writes, the replica need not take over: if the primary has shut down
+  with its data in its files and the replica is at another offset, or if the replica has restarted and the
+  primary has outlived its last sync. Redis lets no restarted replica take over.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -61,13 +64,39 @@ class Copies(Checker):
         self._copied_ms: dict[Node, int] = {}
         self._shard_ids: dict[Node, str] = {}
         self._held: dict[Node, set[Append]] = {}
+        self._final_offsets: dict[Node, int] = {}
+        """For a replica, the offset at which its primary has shut down with its files after their sync."""
+        self._outlived: set[Node] = set()
+        """The replicas whose primary has run since their last sync."""
+        self._restarted: set[Node] = set()
+        """The nodes that have not synced since their start."""
+
+    def may_wait_for_primary(self, node: Node) -> bool:
+        """Whether the replica's primary has, or may have, saved writes that the replica lacks."""
+        if not node.server.config.cluster_replica_validity_factor:
+            return False
+        offset = node.server.replication.history.offset
+        is_behind = self._final_offsets.get(node, offset) != offset
+        return is_behind or (node in self._outlived and node in self._restarted)
+
+    def _peers_of(self, primary: Node) -> list[Node]:
+        shard_id = primary.view.myself.shard_id
+        nodes = self.world.nodes
+        return [node for node in nodes if node is not primary and node.view.myself.shard_id == shard_id]
 
     def is_complete(self, node: Node) -> bool:
         """A node's own claim only adds to what is expected of it. `restarts.py` checks that it is true."""
         terms = node.cluster.machine.durable_state
         return node in self._complete or (terms is not None and terms.is_complete)
 
+    def _find_outlived(self) -> None:
+        for primary in self.world.alive:
+            for node in self._peers_of(primary) if primary.view.myself.owns_slots else ():
+                if not node.is_responsive or self.world.source_of(node) is not primary:
+                    self._outlived.add(node)
+
     def review(self) -> None:
+        self._find_outlived()
         for node in self.world.alive:
             if (source := self.world.source_of(node)) is None:
                 continue
@@ -75,6 +104,9 @@ class Copies(Checker):
             if is_in_sync(node, source):
                 self.in_sync_ms[node] = self.world.scheduler.now
                 self._shard_ids[node] = node.view.myself.shard_id
+                self._final_offsets.pop(node, None)
+                self._outlived.discard(node)
+                self._restarted.discard(node)
 
     def stepped(self, step: Step) -> None:
         """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
@@ -103,6 +135,8 @@ class Copies(Checker):
         has_files = has_snapshot or has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE)
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
+        if ending is Ending.SHUTDOWN:
+            self._record_shutdown(node)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
         # After a full sync, the first tick may only start the new AOF. The second notes that it is whole.
         had_ticks = self.world.scheduler.now > self._copied_ms.get(node, 0) + 2 * self.world.options.tick_ms
@@ -111,10 +145,21 @@ class Copies(Checker):
         else:
             self._complete.pop(node, None)
 
+    def _record_shutdown(self, node: Node) -> None:
+        """A replica cannot tell a running primary from one that has just lost power."""
+        self._find_outlived()
+        primary = node.view.myself.primary
+        if primary is not None and node.view.has_live_link(primary):
+            self._outlived.add(node)
+        if node.server.is_primary and node.server.replication.progress().has_current_files:
+            for replica in self._peers_of(node):
+                self._final_offsets[replica] = node.server.replication.history.offset
+
     def erased(self, node: Node, *, keeps_identity: bool) -> None:
         self._complete.pop(node, None)
 
     def started(self, node: Node) -> None:
+        self._restarted.add(node)
         held, loaded = self._held.pop(node, set()), appends_of(node)
         if held.isdisjoint(loaded):
             self.in_sync_ms.pop(node, None)
@@ -243,6 +288,7 @@ class Availability:
             self._works(node)
             and world.lineages.of(node) == world.lineages.of(owner)
             and self._copies.in_sync_ms.get(node, -inf) > oldest_ms
+            and not self._copies.may_wait_for_primary(node)
             and not owner.view.myself.slot_bits & ~node.view.myself.shard_primary.slot_bits
             and not owner.view.myself.slot_bits & ~self._copies.streamed_slots[node]
             for node in nodes
