@@ -129,6 +129,11 @@ class DataLoaded:
 
 
 @dataclass(frozen=True, slots=True)
+class Stopping:
+    """The node has finished its data files, and exits once it has saved nodes.conf. This has no effects."""
+
+
+@dataclass(frozen=True, slots=True)
 class DatasetCopied:
     """A full sync from this node, or from a server outside the cluster, has replaced the dataset."""
 
@@ -412,6 +417,7 @@ Event = (
     | ReplicasObserved
     | HealthChanged
     | DataLoaded
+    | Stopping
     | DatasetCopied
     | WritesPaused
     | PublishToCluster

@@ -13,6 +13,7 @@ To drive it:
 - Before each tick, step `ReplicasObserved`, and `HealthChanged` if the node's health has changed.
 - Step `WritesPaused` when `PauseWrites` has taken effect. Only then does the primary announce its final
   offset.
+- At shutdown, step `Stopping`, save nodes.conf, and send a primary's `header()` to all nodes.
 - Take `now_ms` from a monotonic clock, because all timeouts use it. `unix_ms` is the wall clock, used only
   for the timestamps that other nodes and clients see.
 """
@@ -56,6 +57,7 @@ from shoal.cluster.events import (
     SetSlotNode,
     SettingsChanged,
     SlotChangedByPrimary,
+    Stopping,
     Tick,
     WritesPaused,
 )
@@ -69,7 +71,7 @@ from shoal.cluster.failover import (
     shard_data,
     successors,
 )
-from shoal.cluster.health import cluster_state, copy_status, data_age, replica_progress, reports
+from shoal.cluster.health import clean_stops, cluster_state, copy_status, data_age, replica_progress, reports
 from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
@@ -94,6 +96,7 @@ from shoal.cluster.state.names import safe_zone
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.saved import SavedConfig, restore_view, saved_config
 from shoal.cluster.state.shards import own_shard
+from shoal.cluster.state.stop_records import Restart
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.ticks import Ticker
@@ -179,6 +182,11 @@ class ClusterMachine:
         return self.has_shard_data and not copy_status.may_lead(
             context, copy_status.kind_of_election(context)
         )
+
+    @property
+    def has_resumed(self) -> bool:
+        """Whether this primary has restarted with the dataset of a clean stop, and has yet to serve."""
+        return self._context.startup.restart is Restart.CLEAN
 
     @property
     def has_data_of_another_shard(self) -> bool:
@@ -343,6 +351,9 @@ class ClusterMachine:
                 packets.receive(context, event)
             case ReplicationProgress():
                 own_progress.update(context, event)
+            case Stopping():
+                clean_stops.stop(context)
+                return context.finish()
             case ReplicasObserved():
                 replica_progress.observe(context, event)
                 return context.finish()  # the tick that follows runs the other rules
@@ -404,6 +415,7 @@ class ClusterMachine:
             fencing.follow_voters(context)
         shard_data.advance(context)
         cluster_state.update_state(context)
+        clean_stops.advance(context)
         pings.announce_changes(context)
         self._emit_changes()
 
@@ -425,8 +437,9 @@ class ClusterMachine:
         if context.settings.witness and not context.myself.is_witness:
             context.log(Level.WARNING, "cluster-witness is ignored while this node has slots or a primary.")
         desired_states.start(context)
+        clean_stops.start(context)
         cluster_state.delay_start(context)
-        empty_restart.feign_failure_if_empty(context)
+        empty_restart.start(context)
         if context.myself.primary is not None:
             context.has_shard_data = shard_data.is_loaded(context, context.myself.primary)
             links.follow(context, context.myself.primary)

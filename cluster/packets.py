@@ -24,7 +24,7 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import election, manual_failover, voting
-from shoal.cluster.health import data_age, reports
+from shoal.cluster.health import clean_stops, data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, links, pings, probes
@@ -60,6 +60,7 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
     sender = _sender(context, link, header)
     if sender is not None:
         _record_sender(context, sender, header, may_be_cached=isinstance(message, Update))
+        clean_stops.receive_header(context, sender, header, link)
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)
     elif sender is not None:

@@ -192,7 +192,7 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     elif outdated or _is_too_old(report, evidence):
         cause = "replica-too-old"
         reason = "its data is too old"
-        evidence = outdated or [_age_of_data(report), *evidence]
+        evidence = outdated or [_age_of_data(report, has_own_reason=bool(evidence)), *evidence]
     else:
         cause = "election"
         reason = "it has not won an election yet"
@@ -222,12 +222,12 @@ def _validity_seconds(report: NodeReport) -> float:
     return report.number("repl-ping-replica-period") + report.node_timeout * (factor + 1)
 
 
-def _age_of_data(report: NodeReport) -> str:
-    """Say how long a replica has been disconnected, and what its limit is."""
+def _age_of_data(report: NodeReport, *, has_own_reason: bool) -> str:
+    """Say how long a replica has been disconnected, if that is beyond its limit or it gives no reason."""
     seconds = report.number("master_link_down_since_seconds")
     limit = _validity_seconds(report)
     if seconds < int(limit):
-        return "It has not been in sync with this primary since it started"
+        return "" if has_own_reason else "It has not been in sync with this primary since it started"
     allowed = f", and cluster-replica-validity-factor allows {duration(limit)}" if limit else ""
     return f"It has been disconnected for {duration(seconds)}{allowed}"
 

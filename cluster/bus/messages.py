@@ -84,6 +84,16 @@ class MessageFlag(IntFlag):
     """Shoal's own, in pings: replaces EXPORTING while the sender or the receiver may have a successor."""
     PROVES_LINKS = 4096
     """Shoal's own: the sender proves `cluster-secret` on the client port too."""
+    STOPPED = 8192
+    """Shoal's own: this primary is exiting, and its files reach the header's offset (see clean_stops.py)."""
+    RESUMED = 16384
+    """Shoal's own: this primary has restarted with the dataset of a clean stop, and does not serve yet."""
+    CHECK_OFFSET = 32768
+    """Shoal's own, in a request for votes: deny it if the primary has stopped at a greater offset."""
+    RESTARTED = 65536
+    """Shoal's own, with CHECK_OFFSET: the candidate has not synced since its start."""
+    LEFT_EARLY = 131072
+    """Shoal's own, with CHECK_OFFSET: the candidate stopped while its primary was running."""
 
 
 class Header(NamedTuple):

@@ -12,7 +12,7 @@ from shoal.cluster.durable import missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import copy_status, replica_progress
+from shoal.cluster.health import clean_stops, copy_status, replica_progress
 from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
@@ -346,6 +346,8 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
     if not election.needs_check:
         flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves
+    if not is_forced and copy_status.kind_of_election(context) is Takeover.ELECTION:
+        flags |= clean_stops.checks_to_request(context)
     context.broadcast(FailoverAuthRequest(context.header(flags)))
 
 

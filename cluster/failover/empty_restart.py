@@ -14,6 +14,8 @@ The rule:
 - With old data, the feigning begins when a replica shows a later stamp, and the primary names its successor.
   A *stamp* is a config epoch and a time that are saved with the data, so it orders copies across restarts.
 - The feigning ends when every replica has reported that it has nothing to save.
+- A primary that was empty at its clean stop has lost nothing, and knows its offset. It feigns failure only
+  if a replica reports a greater one, which shows that its whole folder is old.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
@@ -39,6 +41,7 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.history import SERVES_EMPTY, Kind, Tag
 from shoal.cluster.state.node import Node
+from shoal.cluster.state.stop_records import Restart
 
 GRACE_TIMEOUTS = 3
 QUIET_TIMEOUTS = 2
@@ -46,15 +49,27 @@ STAMPS_MS = 1200
 """Within this time, each running replica tries to sync, and so shows its stamp."""
 
 
+def start(context: FailoverContext) -> None:
+    """At startup: protect the replicas' data if this primary has no keys."""
+    if context.startup.restart is not Restart.CLEAN:
+        feign_failure_if_empty(context)
+    elif _could_wipe_replicas(context):
+        context.view.refuses_psync = True  # until the replicas have had the time to report their offsets
+
+
 def feign_failure_if_empty(context: FailoverContext) -> None:
-    """At startup: feign failure if this primary has slots and replicas but no keys.
+    """Feign failure if this primary has slots and replicas but no keys."""
+    if _could_wipe_replicas(context):
+        _start_feigning(context, "owns slots and has replicas, but came back without data")
+
+
+def _could_wipe_replicas(context: Context) -> bool:
+    """Whether this primary has slots and replicas but no keys.
 
     Durable mode has a stronger rule, for which the node must answer (see terms.py).
     """
     me = context.myself
-    if context.is_durable or not (me.owns_slots and me.replicas and context.dataset.is_empty()):
-        return
-    _start_feigning(context, "owns slots and has replicas, but came back without data")
+    return not context.is_durable and me.owns_slots and bool(me.replicas) and context.dataset.is_empty()
 
 
 def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> None:
@@ -72,6 +87,7 @@ def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> 
 def _start_feigning(context: FailoverContext, reason: str) -> None:
     """Close all links, and stop answering pings and PSYNC."""
     links.close_all(context)
+    context.startup.restart = Restart.UNCLEAN
     context.view.feigns_failure = True
     context.view.refuses_psync = True
     context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
@@ -92,8 +108,12 @@ def advance(context: FailoverContext) -> None:
             node.data_received_ms >= context.feigned_failure.since_ms for node in _replicas_with_data(context)
         ):
             feign_failure_if_empty(context)
-        elif not context.view.refuses_psync and context.dataset.is_empty():
+        elif not context.view.refuses_psync and _may_have_lost_all_keys(context):
             context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
+
+
+def _may_have_lost_all_keys(context: Context) -> bool:
+    return context.dataset.is_empty() and context.startup.restart is not Restart.CLEAN
 
 
 def awaited_replicas(context: FailoverContext) -> list[Node]:
@@ -103,7 +123,7 @@ def awaited_replicas(context: FailoverContext) -> list[Node]:
     """
     view = context.view
     settings = context.settings
-    is_empty = view.refuses_psync and context.myself.owns_slots and context.dataset.is_empty()
+    is_empty = view.refuses_psync and context.myself.owns_slots and _may_have_lost_all_keys(context)
     if not (is_empty and settings.runs_layout_controller) or settings.allows_data_loss or context.is_durable:
         return []
     if settings.has_aof and context.data_shard:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag, Update
 from shoal.cluster.effects import Level
-from shoal.cluster.health import data_age
+from shoal.cluster.health import clean_stops, data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
@@ -17,6 +17,7 @@ from shoal.cluster.voters import reconfiguration
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
 """A running node pings one that does not answer about once in each node timeout."""
+_OLD_DATA = (OUTDATED, clean_stops.BEHIND, clean_stops.LEFT_EARLY, clean_stops.MISSED)
 
 
 def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
@@ -30,7 +31,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     - the candidate's list of voters is not older than its own (see reconfiguration.py);
     - the epoch is not older than its own, and it has not voted in that epoch;
     - it has marked the candidate's primary FAIL, or this is a manual failover;
-    - it has not seen the candidate out of sync for too long, if the candidate asks for that check;
+    - the candidate's offset shows no missing write (see clean_stops.py), and it has not been out of sync for
+      too long (see data_age.py). The candidate says which of these checks its election needs;
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no slot that the candidate claims has an owner with a greater config epoch.
@@ -47,7 +49,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     candidacy = f"{sender.id} in epoch {header.current_epoch}"
     if refusal:
         text = f"{me.id} refused {candidacy}: {refusal}"
-        tags = (Tag.OUTDATED,) if refusal == OUTDATED else ()
+        tags = (Tag.OUTDATED,) if refusal in _OLD_DATA else ()
         context.record(Note(Kind.VOTE_REFUSED, sender.id, text, tags=tags))
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         _correct_epoch(context, sender, header)
@@ -100,7 +102,7 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return "I don't know its master"
     if not _has_failed(context, primary) and not header.message_flags & MessageFlag.FORCE_ACK:
         return "its master is up"
-    if reason := data_age.reason_to_deny(sender, header):
+    if reason := _reason_data_is_old(sender, primary, header):
         return reason
     if wait := bound_to_sibling_ms(context, sender):
         return f"can't vote about this master before {wait} milliseconds"
@@ -109,6 +111,15 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
     return None
+
+
+def _reason_data_is_old(candidate: Node, primary: Node, header: Header) -> str | None:
+    """Judge the candidate's data by its offset if that is conclusive, and otherwise also by its age."""
+    if clean_stops.has_final_offset(primary, header):
+        return None
+    return data_age.reason_to_deny(candidate, header) or clean_stops.reason_to_deny(
+        candidate, primary, header
+    )
 
 
 def bound_to_sibling_ms(context: Context, candidate: Node) -> int:

@@ -5,6 +5,7 @@ kind of takeover accepts. Other modules only collect the evidence:
 
 - failover/shard_data.py: whether the dataset is this shard's at all.
 - data_age.py: how long the replica has been out of sync, and whether it has missed an import.
+- clean_stops.py: whether it has reached the offset at which its primary has stopped.
 - durable/terms.py: in durable mode, whether it has every confirmed write. That takes the answers of the
   shard's other nodes, so it is decided during the election.
 """
@@ -13,7 +14,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from shoal.cluster.health import data_age
+from shoal.cluster.health import clean_stops, data_age
 from shoal.cluster.state.context import Context
 
 
@@ -27,6 +28,9 @@ class CopyStatus(Enum):
         "and too few voters can tell whether it has missed writes"
     )
     TOO_OLD = "disconnected from the primary for longer than allowed"
+    NOT_SYNCED = "this replica has restarted from old files or has been a primary, and has not synced since"
+    MISSED_IMPORT = "this replica may lack the keys of slots that its primary has imported"
+    BEHIND = "the primary has stopped with writes that this replica lacks"
     NO_COPY = "this replica does not have its primary's data yet"
 
 
@@ -61,12 +65,20 @@ def of(context: Context) -> CopyStatus:
     if not context.has_shard_data:
         return CopyStatus.NO_COPY
     if context.myself.is_outdated:
-        return CopyStatus.TOO_OLD
+        return _why_outdated(context)
+    if clean_stops.is_behind(context):
+        return CopyStatus.BEHIND
     if data_age.was_in_sync_lately(context):
         return CopyStatus.CURRENT
     if context.view.is_majority_where(lambda node: node.is_myself or node.tracks_data_age):
         return CopyStatus.NEEDS_CHECK
     return CopyStatus.UNCHECKABLE
+
+
+def _why_outdated(context: Context) -> CopyStatus:
+    if context.missed_import.may_lack_keys and context.missed_import.heard_ms:
+        return CopyStatus.MISSED_IMPORT
+    return CopyStatus.NOT_SYNCED if context.primary_last_seen_ms is None else CopyStatus.TOO_OLD
 
 
 def may_lead(context: Context, takeover: Takeover) -> bool:

@@ -13,9 +13,11 @@ The rule: only the time counts in which the shard had a working primary and the 
   others that it is not in sync.
 - A replica is outdated at once if its shard gets slots that its replication stream has not brought. Their
   keys may be of any age. It stays so until it reaches an offset that its primary announced with those slots.
-- An outdated replica starts no election.
+- An outdated replica starts no election (see copy_status.py).
 - A replica cannot count the time in which it was down or cut off. So unless it was in sync a short while ago,
   it asks the voters to check. A primary serves only with a majority, so one of them has counted that time.
+  clean_stops.py has the stricter checks by offset, for a primary that has stopped or a replica that has
+  restarted.
 
 Redis, Valkey and earlier versions count nothing. Their votes do not count for a replica that needs the check.
 Durable mode knows exactly who has which write, and needs none of this.
@@ -54,7 +56,7 @@ def count(context: Context, elapsed_ms: int) -> None:
     nodes = context.view.nodes.values()
     absent = []
     for node in nodes:
-        if node.primary is not None and not _is_in_sync(context, node):
+        if node.primary is not None and not is_in_sync(context, node):
             absent.append(node)
         elif node.is_myself:
             node.missed_ms = 0
@@ -73,7 +75,8 @@ def count(context: Context, elapsed_ms: int) -> None:
         _refresh_offset(context)
 
 
-def _is_in_sync(context: Context, node: Node) -> bool:
+def is_in_sync(context: Context, node: Node) -> bool:
+    """Whether a replica follows its primary's stream, as far as we know."""
     return context.is_in_sync if node.is_myself else node.reports_sync and not node.is_failing
 
 

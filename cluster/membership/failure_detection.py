@@ -228,6 +228,9 @@ def _clear_failed(context: Context, node: Node) -> None:
     slots, an election may be in progress. It is cleared only if it still has its slots after two node
     timeouts. The FAIL of a fast failover is cleared sooner, because its election started at once.
 
+    Two flags are cleared at once, because an election could now depose a primary that is about to serve:
+    one from our nodes.conf, which may be of any age, and one for a primary that is back from a clean stop.
+
     Source: Redis Cluster specification, "Failure detection".
     """
     undo_ms = UNDO_FACTOR * context.settings.node_timeout_ms
@@ -236,6 +239,8 @@ def _clear_failed(context: Context, node: Node) -> None:
     if not node.owns_slots:
         what = "replica" if node.is_replica else "master without slots"
         context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
+    elif node.has_resumed or not node.failed_at_ms:
+        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: master is running again.")
     elif context.now_ms - node.failed_at_ms > undo_ms:
         context.log(
             Level.NOTICE,

@@ -33,6 +33,7 @@ from shoal.cluster.state.health import Health, HealthReport, ProgressTracker
 from shoal.cluster.state.history import History, Kind, Note, Tag
 from shoal.cluster.state.markers import Marker
 from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.stop_records import Restart, Startup
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
@@ -181,6 +182,7 @@ class Context:
         self.missed_import = MissedImport(may_lack_keys=view.myself.is_replica and view.myself.is_outdated)
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
+        self.startup = Startup()
 
         self.election = Election()
         self.manual = ManualFailover()
@@ -256,7 +258,7 @@ class Context:
         if primary.has_declared_own_failure and self.settings.replica_no_failover and self.dataset.is_empty():
             return 0
         if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
-            # An AOF brings back keys, but no offset.
+            # After a crash, an AOF brings back keys, but no offset.
             return 0 if self.dataset.is_empty() else self.view.recent_offset or 1
         return self.offset
 
@@ -346,6 +348,10 @@ class Context:
         is_paused = self.manual.offset_is_final and me.is_primary
         # If we cannot save nodes.conf, it may go on vouching for files that fall behind. So we claim no sync.
         is_recent = self.is_in_sync and self.health is not Health.UNSAVED
+        if self.view.clean_stop is not None and me.is_primary:
+            message_flags |= MessageFlag.STOPPED
+        elif self.startup.restart is Restart.CLEAN:
+            message_flags |= MessageFlag.RESUMED
         return Header(
             sender=me.id,
             current_epoch=self.view.current_epoch,

@@ -141,6 +141,17 @@ class Node:
     orphaned_since_ms: int = 0
     """When this primary lost its last replica, while it has none."""
 
+    # Clean stops (see health/clean_stops.py)
+
+    final_offset: int | None = None
+    """The offset at which this primary has stopped with its dataset in its files, until it runs again."""
+    stopped_ms: int = 0
+    """When it announced that offset."""
+    has_resumed: bool = False
+    """Whether its last header said that it has restarted from such a stop."""
+    missed_offset: int | None = None
+    """The latest offset that its shard's primary has announced during this replica's absence."""
+
     # Slots
 
     config_epoch: int = 0
@@ -191,7 +202,7 @@ class Node:
     awaited_reports: set[str] = field(default_factory=set)
     """The IDs of failed nodes that this peer only suspects. Our next gossip to it reports them."""
     failed_at_ms: int = 0
-    """When we marked it FAIL."""
+    """When we marked it FAIL, or 0 if the flag is from nodes.conf."""
     has_lost_primary: bool = False
     """Whether this replica reports its primary as failing, so that its offset is final."""
     has_declared_own_failure: bool = False

@@ -13,6 +13,7 @@ from shoal.cluster.state.client_addresses import (
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.node import Node
+from shoal.cluster.state.stop_records import Offsets, format_offsets, parse_offsets
 from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
@@ -43,8 +44,8 @@ class SavedNode:
 class SavedConfig(Variables):
     """The content of nodes.conf. Exactly one node has the MYSELF flag.
 
-    `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the last three variables
-    in its nodes.
+    `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the variables that are
+    declared here in its nodes.
     """
 
     nodes: tuple[SavedNode, ...]
@@ -57,6 +58,10 @@ class SavedConfig(Variables):
         "formerAddresses", (), parse_addresses, format_addresses, before="replaces"
     )
     outdated: frozenset[str] = ids("outdatedReplicas", before="recent_offset")
+    final_offsets: Offsets = variable("finalOffsets", (), parse_offsets, format_offsets, before="clean_stop")
+    missed_offsets: Offsets = variable(
+        "missedOffsets", (), parse_offsets, format_offsets, before="clean_stop"
+    )
     client_addresses: SavedClientAddresses = variable(
         "clientAddresses", (), parse_client_addresses, format_client_addresses, before="was_reset"
     )
@@ -81,6 +86,8 @@ def saved_config(view: ClusterView) -> SavedConfig:
         handoffs=tuple(view.handoffs.values()),
         former_addresses=tuple(sorted((n.id, n.former_address) for n in nodes if n.former_address)),
         outdated=frozenset(node.id for node in view.others() if node.is_outdated),
+        final_offsets=tuple((n.id, n.final_offset) for n in nodes if n.final_offset is not None),
+        missed_offsets=tuple((n.id, n.missed_offset) for n in nodes if n.missed_offset is not None),
         client_addresses=tuple((node.id, node.client_address) for node in nodes if any(node.client_address)),
         **view.variables(),
     )
@@ -124,7 +131,11 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     view.ballot = max(saved.ballot, saved.voters.ballot)
     former_addresses = dict(saved.former_addresses)
     client_addresses = dict(saved.client_addresses)
+    final_offsets = dict(saved.final_offsets)
+    missed_offsets = dict(saved.missed_offsets)
     for node in loaded.values():
+        node.final_offset = final_offsets.get(node.id)
+        node.missed_offset = missed_offsets.get(node.id)
         node.client_address = client_addresses.get(node.id, NO_CLIENT_ADDRESS)
         node.former_address = former_addresses.get(node.id) if node.noaddr else None
         # An outdated replica has missed too much to take over. We are one, unless the file says otherwise.
@@ -176,6 +187,4 @@ def _restore_node(entry: SavedNode, now_ms: int) -> Node:
     if node.is_myself:
         node.pfail = False
         node.fail = False
-    if node.fail:
-        node.failed_at_ms = now_ms
     return node

@@ -24,6 +24,7 @@ from shoal.cluster.state.markers import (
     parse_number,
     parse_term,
 )
+from shoal.cluster.state.stop_records import CleanStop, parse_clean_stop
 from shoal.cluster.state.voter_list import FIRST_LIST, Ballot, VoterList, parse_voter_list
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -83,6 +84,10 @@ class Variables:
     """Set while this replica may take over and its files are current: an offset that they reach."""
     recent_is_snapshot: bool = flag("recentSnapshot")
     """Whether those files are a snapshot, as opposed to an AOF."""
+    clean_stop: CleanStop | None = variable("cleanStop", None, parse_clean_stop)
+    """Set from a stop with current data files until the next start (see clean_stops.py)."""
+    has_left_early: bool = flag("leftEarly")
+    """Whether this replica has stopped while its primary was running, and has not synced since."""
     retired: frozenset[str] = ids("durableRetired")
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")

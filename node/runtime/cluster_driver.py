@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from shoal.cluster.bus.messages import is_light_publish
 from shoal.cluster.effects import Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged
-from shoal.cluster.events import Event, MessageReceived, Tick
+from shoal.cluster.events import Event, MessageReceived, Stopping, Tick
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, BusLink
 from shoal.node.runtime.network.heartbeat import Heartbeat
@@ -145,8 +145,15 @@ class ClusterDriver:
         self.is_quiescent = False
         self._deadline_moved.set()
 
-    def stop_heartbeat(self) -> None:
-        if self._heartbeat is not None:
-            self._heartbeat.stop()
-            if self.server.is_primary:
-                self._heartbeat.send_final_offset(self.server.replication.history.offset)
+    def stop(self, saves: NodesFileSaves) -> None:
+        """Save nodes.conf for the last time, and then announce a primary's final offset."""
+        cluster = self.server.cluster
+        assert cluster is not None
+        cluster.step(Stopping())
+        saves.save_now()
+        if self._heartbeat is None:
+            return
+        self._heartbeat.stop()
+        header = saves.limit_to_saved(cluster.machine.header())
+        if header is not None and self.server.is_primary:
+            self._heartbeat.send_last(header)

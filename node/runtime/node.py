@@ -446,8 +446,7 @@ class NodeRuntime:
         systemd.report(self.server.config.supervised, systemd.STOPPING)
         self.append_only.finish()
         if self.config_saves is not None:
-            self.config_saves.save_now()
-            self.cluster_driver.stop_heartbeat()
+            self.cluster_driver.stop(self.config_saves)
         self.log.warning("Shoal is now ready to exit, bye bye...")
         self._has_stopped = True
         self.nursery.cancel_scope.cancel()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -41,6 +42,8 @@ def join_cluster(
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard
     dataset = KeyCounts(server.keyspace, server.config)
+    if saved is not None and not server.replication.is_restart_clean:
+        saved = replace(saved, clean_stop=None)
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
     health = partial(health_check.check, [each for each in CONDITIONS if each.health], server)
     server.cluster = ClusterMode(

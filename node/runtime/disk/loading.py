@@ -29,30 +29,33 @@ from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
     from shoal.cluster.state.saved import SavedConfig
+    from shoal.cluster.state.stop_records import CleanStop
 
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
     """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
     system = aof.directory.disk.system
     server.rdb.mark_saved(server.keyspace)  # loaded data counts as saved
+    is_replica = starts_as_replica(server.config, saved)
+    stop = saved.clean_stop if saved is not None else None
     if server.config.appendonly:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, system)
-        server.replication.provenance.begin_if_empty()
+        server.replication.files_loaded(stop, is_replica=is_replica)
         try:
             aof.open_at_start()
         except OSError as error:
             raise LoadingFailed(f"Can't open the append-only file: {error}") from None
     else:
-        is_replica = starts_as_replica(server.config, saved)
-        await _load_in_slices(
-            _load_last_snapshot(server, log, aof.directory.disk, is_replica=is_replica), server, system
-        )
-        server.replication.provenance.begin_if_empty()
+        loading = _load_last_snapshot(server, log, aof.directory.disk, stop, is_replica=is_replica)
+        await _load_in_slices(loading, server, system)
+        server.replication.files_loaded(stop, is_replica=is_replica)
     server.replication.stamps.files_loaded()
     system.freeze_existing_objects()
 
 
-def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: bool) -> Slices[None]:
+def _load_last_snapshot(
+    server: Server, log: Log, disk: Disk, stop: CleanStop | None, *, is_replica: bool
+) -> Slices[None]:
     """Load the RDB file if it exists.
 
     A replica keeps expired keys until its primary sends DEL. A primary drops them and propagates a DEL for
@@ -69,7 +72,7 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, *, is_replica: boo
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
     server.pop_log.load(loader.auxiliary)
-    server.replication.resume(loader.auxiliary, is_replica=is_replica)
+    server.replication.resume(loader.auxiliary, is_replica=is_replica, stop=stop)
     for index, key in loader.expired:
         server.propagation.send_to_replicas([(b"DEL", key)], index)
     expired = len(loader.expired)

@@ -72,10 +72,9 @@ class Heartbeat:
         """Stop at shutdown, so that the node does not look alive while it frees a large dataset."""
         self._is_stopped = True
 
-    def send_final_offset(self, offset: int) -> None:
-        """Send a last heartbeat at shutdown. A replica that is behind it gives this node time to restart."""
-        if self._header is not None:
-            self._send(encode(_heartbeat(self._header._replace(replication_offset=offset))))
+    def send_last(self, header: Header) -> None:
+        """Send a last heartbeat at shutdown. A replica that is behind its offset does not take over."""
+        self._send(encode(_heartbeat(header)))
 
     @property
     def interval_seconds(self) -> float:

@@ -86,7 +86,7 @@ def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
 @in_cluster
 def empty_primary(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a primary that lost data in a restart, and must not overwrite its replicas' copies."""
-    if not cluster.view.refuses_psync:
+    if not cluster.view.refuses_psync or cluster.machine.has_resumed:
         return ""
     how = "with old data" if len(server.context.keyspace) else "empty"
     return f"restarted {how}, and waits for a replica to take over"

@@ -207,6 +207,8 @@ class PsyncServer:
             is_expired = 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms
             if is_expired and stream.is_recording and not self._sends_markers:
                 stream.restart_history()  # writes go uncounted from now on, which invalidates the offset
+                if config.cluster_enabled:
+                    stream.history.offset += 1  # so an absent replica no longer looks current in an election
             return
         self.alone_since_ms = steady_ms
         self._full_sync.tick(steady_ms)

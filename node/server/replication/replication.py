@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
@@ -36,6 +37,9 @@ from shoal.node.server.state.effects import (
 )
 from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.stop_records import CleanStop
 
 _UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 
@@ -88,6 +92,10 @@ class Replication:
         """The selected database in that snapshot."""
         self.loaded_handoffs = b""
         """The records of slot migrations at the offset from which this node resumed."""
+        self._loaded_offset: int | None = None
+        """That offset, if the snapshot had one."""
+        self.is_restart_clean = False
+        """Whether the loaded files are those of the clean stop that nodes.conf records."""
         self.on_acknowledged: Callable[[], None] = lambda: None
 
     def advance(self) -> None:
@@ -158,24 +166,29 @@ class Replication:
         link = self.primary_link
         return link if link is not None and link.link_id == link_id else None
 
-    def resume(self, auxiliary: Mapping[bytes, bytes], *, is_replica: bool) -> None:
+    def resume(
+        self, auxiliary: Mapping[bytes, bytes], *, is_replica: bool, stop: CleanStop | None = None
+    ) -> None:
         """Continue the history of the snapshot that was loaded at startup, if it has one.
 
         Why: otherwise every restart would cost a full sync, and a primary's restart one for each replica.
         The rule: a replica asks for the byte after the snapshot. A primary takes a new ID, because it may
         have written more before it stopped. Only replicas at the snapshot's exact offset can continue.
-        In a cluster, an empty dataset gets no history. Its offset would look as good as a replica's, and
-        defeat the rule that protects the replicas of a primary that restarted empty.
+        In a cluster, an empty dataset gets no history, unless it is that of a clean stop. Its offset would
+        look as good as a replica's, and defeat the rule that protects the replicas of an empty primary.
         """
         self.markers.load(auxiliary)
         self.provenance.load(auxiliary)
         keyspace, position = self._context.keyspace, parse_position(auxiliary)
-        if position is None or (self._context.config.cluster_enabled and not len(keyspace)):
+        if position is None:
             return
         replid, offset, database = position
-        if database >= len(keyspace.databases):
+        is_from_stop = stop is not None and (is_replica or offset == stop.offset)
+        may_be_lost = self._context.config.cluster_enabled and not (len(keyspace) or is_from_stop)
+        if may_be_lost or database >= len(keyspace.databases):
             return
         self.history.adopt(replid, offset)
+        self._loaded_offset = offset
         self.loaded_handoffs = auxiliary.get(HANDOFFS_FIELD, b"")
         self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")
         if is_replica:
@@ -183,6 +196,30 @@ class Replication:
         else:
             self.stream.branch_history()
             self.stream.keep_backlog()
+
+    def files_loaded(self, stop: CleanStop | None, *, is_replica: bool) -> None:
+        """At startup: continue at the offset of a clean stop, if the loaded files match its record.
+
+        An AOF has no position. The record stands in for it, so that offsets never decrease in planned
+        operations (see `shoal.cluster.health.clean_stops`). The ID is new, so a full sync follows.
+        """
+        self.is_restart_clean = stop is not None and self._matches(stop, is_replica=is_replica)
+        if stop is None or not self.is_restart_clean:
+            self.provenance.begin_if_empty()
+        elif self._loaded_offset is None and stop.offset:
+            self.history.offset = stop.offset
+            if not is_replica:
+                self.stream.keep_backlog()  # or writes would not advance the offset
+
+    def _matches(self, stop: CleanStop, *, is_replica: bool) -> bool:
+        """Whether the loaded files can be those of this stop.
+
+        A replica goes on applying writes during its final snapshot, which may therefore end earlier.
+        """
+        if self._loaded_offset is not None:
+            return is_replica or self._loaded_offset == stop.offset
+        had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
+        return had_keys == stop.has_keys
 
     # --- becoming a replica ------------------------------------------------------------------------
 
@@ -260,6 +297,8 @@ class Replication:
             self._loaded_database = 0
             self.stream.force_select()
             self.stream.branch_history()
+            if context.cluster is not None and not context.cluster.is_durable and self.history.offset:
+                self.stream.keep_backlog()  # a sibling at our offset must not look current after a write
             self.psync_server.alone_since_ms = context.keyspace.steady_ms
             self.psync_server.disconnect_replicas()
             self.stamps.advance(is_promotion=True)

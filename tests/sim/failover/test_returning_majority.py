@@ -66,7 +66,7 @@ def test_the_replicas_elect_after_a_power_failure_that_keeps_the_primary_off(sha
 @any_shape
 def test_a_replica_that_saved_at_shutdown_takes_over_after_its_restart(shape):
     cluster, primary, *replicas = start(shape, **SNAPSHOTS)
-    lose_power(primary)
+    primary.kill()
     shut_down(cluster, *replicas)
     cluster.run(LONG_MS)
     start_all_but(cluster, primary)

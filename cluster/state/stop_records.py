@@ -1,0 +1,57 @@
+"""What a node remembers of clean stops, and its text form in nodes.conf. See health/clean_stops.py."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from shoal.cluster.state.markers import parse_id, parse_number
+from shoal.support.lazy_dataclasses import dataclass
+
+Offsets = tuple[tuple[str, int], ...]
+"""Pairs of a node ID and a replication offset."""
+
+
+class CleanStop(NamedTuple):
+    """The dataset that a node's files held when it stopped."""
+
+    offset: int
+    has_keys: bool
+
+    def __str__(self) -> str:
+        return f"{self.offset}/{int(self.has_keys)}"
+
+
+class Restart(Enum):
+    """How a primary has started."""
+
+    CLEAN = auto()
+    """With the dataset of a clean stop, so no replica has more."""
+    UNCLEAN = auto()
+    """With files that may lack writes."""
+
+
+@dataclass(slots=True)
+class Startup:
+    """How far this node has come since its start."""
+
+    restart: Restart | None = None
+    """How this primary has started, until it first serves."""
+    has_synced: bool = False
+    """Whether this node has been in sync with any primary."""
+
+
+def parse_clean_stop(text: str) -> CleanStop:
+    """Parse the text of a `CleanStop`. Raises ValueError."""
+    offset, has_keys = map(parse_number, text.split("/"))
+    return CleanStop(offset, bool(has_keys))
+
+
+def format_offsets(offsets: Offsets) -> str:
+    return "+".join(f"{node_id}/{offset}" for node_id, offset in offsets)
+
+
+def parse_offsets(text: str) -> Offsets:
+    """Parse the result of `format_offsets`. Raises ValueError."""
+    pairs = [entry.split("/") for entry in text.split("+")]
+    return tuple((parse_id(node_id), parse_number(offset)) for node_id, offset in pairs)
