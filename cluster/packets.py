@@ -24,7 +24,7 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import election, manual_failover, voting
-from shoal.cluster.health import clean_stops, data_age, reports
+from shoal.cluster.health import clean_stops, cluster_state, data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, links, pings, probes
@@ -184,6 +184,7 @@ def _on_ping(
     if ownership.predates_promotion(context, sender, header, link):
         return  # its shard id goes with its role: one without the other would move its replicas to that shard
     data_age.receive_header(sender, header)
+    cluster_state.record_ping(sender, message, link)
     ownership.receive_role(context, sender, header, message.extensions.shard_id)
     ownership.receive_claim(context, sender, header, link)
     epochs.resolve_collision(context, sender, header.config_epoch)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from shoal.cluster.bus.messages import Ping
 from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.node import Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.view import ClusterView
 
 START_DELAY_MS = 2000
@@ -23,7 +24,7 @@ def update_state(context: Context) -> None:
     that restarts with slots waits for the same reason.
     """
     view = context.view
-    if context.awaits_majority or _may_seem_exited(context):
+    if context.awaits_majority or _may_seem_exited(context) or _has_lost_majority(context):
         _wait_for_majority(context)
     ok = _is_ok(context)
     if ok == view.state_ok:
@@ -118,12 +119,12 @@ def delay_start(context: Context) -> None:
     """At startup: make a primary with slots wait before it serves, in case it was replaced."""
     if context.myself.owns_slots and len(context.view.nodes) > 1:
         context.not_writable_until_ms = context.now_ms + START_DELAY_MS
-        context.awaits_majority = _allows_fast_failover(context)
+        context.awaits_majority = True  # even without a replica: nodes.conf may lack the newest one
 
 
 def prolong_start(context: Context) -> None:
     """Restart the startup delay while a replica is loading, so that it can show newer data afterwards."""
-    context.not_writable_until_ms = context.now_ms + START_DELAY_MS
+    context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + START_DELAY_MS)
 
 
 def _allows_fast_failover(context: Context) -> bool:
@@ -146,12 +147,59 @@ def _may_seem_exited(context: Context) -> bool:
     return view.is_majority_where(lambda node: not view.has_live_link(node))
 
 
+def _has_lost_majority(context: Context) -> bool:
+    """Whether this primary is about to serve, but the news of the last moments has changed the voters."""
+    is_starting = not context.view.state_ok and context.now_ms < context.not_writable_until_ms
+    return is_starting and context.myself.owns_slots and not _is_confirmed(context.view)
+
+
 def _wait_for_majority(context: Context) -> None:
     """Wait until a majority has had the time to correct our view.
 
-    When a cluster stops node by node, a replica replaces the first primary. If that primary is also the first
-    to start, no node can tell it so, and any write that it accepted would be lost.
+    How it arises: when a cluster stops node by node, a replica replaces the first primary. That primary is
+    also the first to start. The voters in its nodes.conf may since have been replaced, drained or removed.
+    Why it matters: until a node tells it of the failover, it accepts writes that it will discard.
+    The rule: it serves only after a majority of the voters has shown that we are in their view, and so has
+    checked our claim. A reply alone shows nothing, because every node answers the ping of a stranger.
+    Why it ends: a member connects to us as soon as it can, and corrects our idea of the voters too.
     """
-    view = context.view
-    context.awaits_majority = context.myself.owns_slots and not view.is_majority_where(view.has_live_link)
+    context.awaits_majority = context.myself.owns_slots and not _is_confirmed(context.view)
     context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
+
+
+def _is_confirmed(view: ClusterView) -> bool:
+    """Whether a majority of the voters checks our claim, or else every node does.
+
+    A primary that claims no slot any more has stopped voting, so it may have missed an election.
+    """
+
+    def is_member(node: Node) -> bool:
+        links = node.link, view.links.get(node.inbound_link)
+        return node.is_myself or any(link is not None and link.peer_knows_us for link in links)
+
+    def confirms(node: Node) -> bool:
+        still_votes = not view.voters.is_primaries or bool(node.slot_bits & ~view.unclaimed_bits)
+        return still_votes and is_member(node)
+
+    return view.is_majority_where(confirms) or all(map(is_member, view.nodes.values()))
+
+
+def record_ping(sender: Node, message: Ping, link: Link) -> None:
+    """Note whether a ping shows that its sender knows us, and so objects if our claim is outdated.
+
+    No server connects to a stranger, and Shoal sends a stranger no extensions. A node that forgets us
+    closes its links with us.
+    """
+    has_extensions = sender.runs_shoal and message.extensions.shard_id is not None
+    link.peer_knows_us |= has_extensions or not link.is_outbound
+
+
+def await_unknown_owner(context: Context) -> None:
+    """Keep waiting, because a peer says that a node which we have yet to meet owns our slots.
+
+    That node has joined while we were away, and may be down. Gossip will introduce it. Until then, the peers
+    repeat their objection with each ping.
+    """
+    if not context.view.state_ok:
+        until_ms = context.now_ms + max(context.settings.node_timeout_ms, START_DELAY_MS)
+        context.not_writable_until_ms = max(context.not_writable_until_ms, until_ms)

@@ -34,7 +34,8 @@ def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link
     if sender.is_primary:
         _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
         _resolve_claim(context, sender, header.config_epoch, claimed)
-    send_update(context, sender.link, header, claimed & ~sender.shard_primary.slot_bits)
+    reply_link = sender.link if sender.connected else link
+    send_update(context, reply_link, header, claimed & ~sender.shard_primary.slot_bits)
 
 
 def inherit_slots(context: SlotContext, sender: Node) -> None:
@@ -169,7 +170,8 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
         needs_fsync = False
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
-    context.changed()
+    # Other servers name one new owner in reply to each packet. We must know all before we serve.
+    context.changed(announce=bool(lost) and me.is_primary and not context.view.state_ok)
     context.persist(fsync=needs_fsync)
     if lost:
         _on_slots_lost(context, claimant, lost)
@@ -239,7 +241,7 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
     """Send an UPDATE to a node that claims a slot whose owner has a greater epoch.
 
     A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
-    the new owner pings it. One owner per packet is enough, because the sender's next packet is checked too.
+    the new owner pings it. It gets one for each owner, or it would serve the other slots until its next ping.
     """
     outdated &= ~context.view.unclaimed_bits
     if not outdated or link is None:
@@ -248,13 +250,16 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
         is_newer = owner.config_epoch > header.config_epoch and owner.id != header.sender
         if is_newer and owner.slot_bits & outdated:
             context.send(link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
-            return
 
 
 def receive_update(context: SlotContext, message: Update) -> None:
     """Handle an UPDATE: a third node reports an owner's newer claim."""
     node = context.view.nodes.get(message.node)
-    if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
+    me = context.myself
+    if node is None:
+        if message.config_epoch > me.config_epoch and me.slot_bits & bitmap_to_bits(message.slots):
+            cluster_state.await_unknown_owner(context)
+    elif not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
 
 

@@ -35,6 +35,8 @@ class Link:
     """Whether the peer can tell that this outbound link is ours, even from a light header."""
     has_input: bool = False
     """Whether any packet has arrived. A proxy may accept a connection for a node that is down."""
+    peer_knows_us: bool = False
+    """Whether a ping on it has shown that we are in the peer's view (see cluster_state.py)."""
     pinged_ms: int = 0
     """When we last sent a PING on it."""
     pings: int = 0

@@ -87,6 +87,7 @@ class Stage:
         started = self.step(ev.Tick())
         for connect in [effect for effect in started if isinstance(effect, fx.Connect)] if connected else []:
             self.step(ev.LinkConnected(connect.link))
+            self.view.links[connect.link].peer_knows_us = True  # scripted peers open no links by themselves
             self.receive(connect.node, self.ping(connect.node, MessageType.PONG))
 
     # The dataset
