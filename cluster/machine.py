@@ -80,6 +80,7 @@ from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import (
+    drained_shards,
     handoffs,
     open_slots,
     outdated_handoffs,
@@ -407,6 +408,8 @@ class ClusterMachine:
                 empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
         own_role.follow_successor(context)
+        if context.view.keeps_lost_keys:
+            drained_shards.discard_if_outdated(context)
         if context.view.handoffs:
             handoffs.advance(context)
         if context.settings.single_shard:
@@ -451,6 +454,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
         case LinkConnected(link):
             desired_states.on_connected(context, link)
             pings.on_connected(context, link)
+            drained_shards.spread(context)
         case LinkClosed():
             discovery.on_closed(context, event)
             if (peer := links.on_closed(context, event)) is not None:

@@ -30,8 +30,16 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, links, pings, probes
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, old_files, own_role, ownership
-from shoal.cluster.state import desired_state, fencing_table, health, layout_status, term_state, voter_list
+from shoal.cluster.slot_owners import drained_shards, epochs, old_files, own_role, ownership
+from shoal.cluster.state import (
+    desired_state,
+    drain_records,
+    fencing_table,
+    health,
+    layout_status,
+    term_state,
+    voter_list,
+)
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.node import Link, Node
@@ -129,6 +137,8 @@ def _on_other(
             _on_health_message(context, sender, module, link)
         case Module() as module if module.module == layout_status.MODULE_ID:
             statuses.receive(context, sender, module, link)
+        case Module() as module if module.module == drain_records.MODULE_ID:
+            drained_shards.receive(context, module.payload)
 
 
 def _on_health_message(context: MachineContext, sender: Node, message: Module, link: Link) -> None:

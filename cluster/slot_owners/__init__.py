@@ -3,4 +3,5 @@
 - Moving a slot key by key: setslot, releases, open_slots.
 - Atomic slot migration: handoffs, outdated_handoffs.
 - A primary that has forgotten its slots: old_files.
+- A node that was away while its shard was drained: drained_shards.
 """

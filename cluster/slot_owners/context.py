@@ -31,6 +31,8 @@ class SlotContext(VotersContext):
         self.promotion: Promotion | None = None
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
+        self.kept_bits = 0
+        """Slots that we have lost as a primary, and have marked as importing only to keep their keys."""
         self.last_headers: dict[str, Header] = {}
         """During a handoff: the header of each node's latest ping."""
         self.asked_epoch = 0

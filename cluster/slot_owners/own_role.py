@@ -6,6 +6,7 @@ from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.node import Node
@@ -24,6 +25,9 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         view.unassign(me.slot_bits)
         me.migrate_to = False
         me.is_outdated = True
+    for slot in slots_of(context.kept_bits & view.importing_bits):
+        view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
+    context.kept_bits = 0
     if not primary.is_in_shard_of(me):
         view.close_all_slots()
         handoffs.drop_all(context)
@@ -77,6 +81,11 @@ def leave_shard(context: SlotContext) -> None:
     context.election = Election()
     view.close_all_slots()
     context.imported_bits.clear()
+
+
+def may_change_shard(context: Context) -> bool:
+    """Whether the nodes of a drained shard follow its slots. With a layout, they stay empty, as spares."""
+    return context.settings.allow_replica_migration and not context.settings.runs_layout_controller
 
 
 def follow_new_owner(context: SlotContext, primary: Node) -> None:

@@ -12,7 +12,7 @@ from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import Level
 from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import failure_detection, pings
-from shoal.cluster.slot_owners import epochs, handoffs, open_slots, own_role
+from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
 from shoal.cluster.state.context import Context
@@ -147,7 +147,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
 
     A primary that loses its last slot was failed over or drained, so it and its replicas follow the new
     owner. The exception is a node with keys in the lost or importing slots. The new owner may lack those
-    keys, and a full sync would delete them.
+    keys, and a full sync would delete them. They stay unless they are outdated (drained_shards.py).
 
     If another node of our shard has slots, we follow that node, even if a third node took the last slot. This
     happens when the source of a migration is failed over: its successor and the target share its slots, and
@@ -168,39 +168,47 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     if _may_save_release_later(context, claimant, won):
         needs_fsync = False
+    were_migrating = not lost & ~context.view.migrating_bits
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
     # Other servers name one new owner in reply to each packet. We must know all before we serve.
     context.changed(announce=bool(lost) and me.is_primary and not context.view.state_ok)
     context.persist(fsync=needs_fsync)
     if lost:
-        _on_slots_lost(context, claimant, lost)
+        _on_slots_lost(context, claimant, lost, were_migrating=were_migrating)
 
 
-def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
+def _on_slots_lost(context: SlotContext, claimant: Node, lost: int, *, were_migrating: bool) -> None:
     """Keep the keys of the slots that our primary has lost, or follow their owner (see `reassign_slots`)."""
     me = context.myself
-    shard_primary = me.shard_primary
+    view = context.view
+    has_slots = me.shard_primary.slot_count > 0
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
-    owner = claimant if claimant.is_in_shard_of(me) else own_shard(context.view).owner
-    successor = None if shard_primary.slot_count else owner
-    if successor is None:
-        not_copied = lost & ~handoffs.given_to(context.view, claimant)
-        open_slots.keep_lost_keys(context, claimant, not_copied)
-        is_importing = handoffs.slots_in_stages(context.view, Stage.ARRIVING, Stage.ACCEPTED)
-        if is_importing or open_slots.holds_keys_of_others(context, not_copied):
-            return
-        was_handed_off = lost != not_copied
-        if was_handed_off and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
-            return
-        # With a layout, the nodes of a drained shard stay empty, as spares.
-        may_migrate = context.settings.allow_replica_migration and not context.settings.runs_layout_controller
-        has_only_our_slots = lost == claimant.slot_bits  # as after a failover, if shard IDs are unknown
-        may_change_shard = may_migrate or has_only_our_slots
-        if shard_primary.slot_count or not may_change_shard:
-            return
-    own_role.follow_new_owner(context, successor or claimant)
+    successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
+    if successor is not None and not has_slots:
+        own_role.follow_new_owner(context, successor)
+        return
+    not_copied = lost & ~handoffs.given_to(view, claimant)
+    open_slots.keep_lost_keys(context, claimant, not_copied)
+    if me.is_primary:
+        context.kept_bits |= not_copied & view.importing_bits
+    if has_slots:
+        return
+    if open_slots.holds_keys_of_others(context, not_copied):
+        drained_shards.set_keeps_lost_keys(context, keeps=True)
+        return
+    if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
+        return
+    was_handed_off = lost != not_copied
+    # A primary that does not serve may lack the keys only because it has restarted without them.
+    if me.is_primary and (was_handed_off or were_migrating or view.state_ok) and not view.refuses_psync:
+        drained_shards.record_own_drain(context)
+    if was_handed_off and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
+        return
+    has_only_our_slots = lost == claimant.slot_bits  # as after a failover, if shard IDs are unknown
+    if own_role.may_change_shard(context) or has_only_our_slots:
+        own_role.follow_new_owner(context, claimant)
 
 
 def _is_bootstrap_claim(context: Context, won: int) -> bool:

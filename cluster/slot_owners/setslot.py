@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
 from shoal.cluster.health import cluster_state
-from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases
+from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, ownership, releases
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.node import Node
@@ -85,11 +85,13 @@ def _set_migrating(context: SlotContext, slot: int, node_id: str) -> None:
     open_slots.unprotect_import(context, slot)
 
 
-def _set_importing(context: Context, slot: int, node_id: str) -> None:
+def _set_importing(context: SlotContext, slot: int, node_id: str) -> None:
     if context.view.slot_owner[slot] is context.myself:
         raise AdminError(f"I'm already the owner of hash slot {slot}")
     refuse_witness(context.myself)
     context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
+    context.kept_bits &= ~(1 << slot)
+    drained_shards.set_keeps_lost_keys(context, keeps=False)
 
 
 def _set_node(context: SlotContext, request: SetSlotNode) -> None:

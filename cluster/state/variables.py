@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Promises, parse_promises
 from shoal.cluster.state.desired_state import DesiredState, format_layout, parse_desired_state, parse_layouts
+from shoal.cluster.state.drain_records import NO_DRAINS, Drains, parse_drains
 from shoal.cluster.state.fencing_table import EMPTY_TABLE, FencingTable, parse_fencing_table
 from shoal.cluster.state.markers import (
     NO_TERM,
@@ -92,6 +93,10 @@ class Variables:
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
+    drains: Drains = variable("drainedShards", NO_DRAINS, parse_drains)
+    """The shards that have given away all keys while one of their nodes was away (see drained_shards.py)."""
+    keeps_lost_keys: bool = flag("keepsLostKeys")
+    """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
     forgotten_voters: frozenset[str] = ids("votersForgotten")
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     voters: VoterList = variable("voters", FIRST_LIST, parse_voter_list, written_with="ballot")

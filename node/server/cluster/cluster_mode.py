@@ -252,7 +252,7 @@ class ClusterMode:
         keyspace = self._context.keyspace
         was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
-        if effects and isinstance(event, (Tick, Reset)) and ResetDataset() in effects:
+        if effects and ResetDataset in map(type, effects):
             effects.remove(ResetDataset())
             self._replication.discard_dataset()
             self.has_obsolete_files = True

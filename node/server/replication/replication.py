@@ -314,9 +314,11 @@ class Replication:
         """
         if self.primary_link is not None:
             self.become_primary()
-            self.stream.restart_history()
-            self.stream.marker, self.history.initial_replid = None, self.history.replid
-            self.history.timeline = Timeline()
+            self.stream.marker = None  # a primary keeps it, because its confirmations go on counting
+        self.psync_server.disconnect_replicas()
+        self.stream.restart_history()
+        self.history.initial_replid = self.history.replid
+        self.history.timeline = Timeline()
         self._context.keyspace.flush()
         if self._context.config.appendonly:
             self._aof.suspend()

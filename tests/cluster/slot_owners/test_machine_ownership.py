@@ -9,9 +9,18 @@ import pytest
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import Extensions, FailoverAuthRequest, MessageType, NodeFlag, Ping, Update
+from shoal.cluster.bus.messages import (
+    Extensions,
+    FailoverAuthRequest,
+    MessageType,
+    Module,
+    NodeFlag,
+    Ping,
+    Update,
+)
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.nodes_conf import config_file
+from shoal.cluster.state import drain_records
 from shoal.cluster.state.saved import saved_config
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
@@ -96,6 +105,20 @@ def test_a_primary_with_keys_in_its_lost_slots_does_not_become_a_replica() -> No
     stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
     assert stage.view.myself.is_primary
     assert stage.view.importing == {9000: stage.view.nodes[C]}
+
+
+@pytest.mark.parametrize(
+    ("record", "imports", "is_outdated"),
+    [(f"{B}/3", False, True), (f"{B}/3", True, False), (f"{B}/2", False, False), (f"{B}/x", False, False)],
+    ids=["drained by a successor", "a later import", "its own drain", "malformed"],
+)
+def test_kept_keys_are_deleted_if_all_are_outdated(record: str, imports: bool, is_outdated: bool) -> None:
+    stage = Stage(B, keys={9000: 1})
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
+    if imports:
+        stage.ask(ev.SetSlotImporting(7, A))
+    stage.receive(A, Module(stage.header(A), drain_records.MODULE_ID, 0, record.encode()))
+    assert bool(stage.emitted(fx.ResetDataset)) == is_outdated
 
 
 def test_a_primary_that_loses_its_last_slot_follows_the_new_owner() -> None:

@@ -1,0 +1,119 @@
+"""A node deletes its keys if its shard has gone on without it, and has then given away all slots.
+
+How it arises: a node is down while its shard's primary, or its own successor, is drained. On its return, its
+slots belong to other shards. That looks just as if an operator had reassigned them by force, without keys.
+Why it matters: after a forced repair, its keys may be the only copies. After a drain they are outdated, and
+`shoal fix` would bring back deleted keys and popped jobs. The drained node may be gone by then.
+The rule:
+- A primary that gives up its last slot and has no keys left records that as a `Drain`.
+- Every node saves and spreads the record while it knows a node of that shard whose copy may be older.
+- A node that has kept the keys of its last slots deletes them once it has a record about its own copy.
+  It does not if an operator has since begun to move slots to it, because some keys would then be current.
+Why it ends: that node leaves the shard, or syncs with its primary. Then all nodes drop the record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from shoal.cluster import exchange
+from shoal.cluster.effects import Level, ResetDataset
+from shoal.cluster.slot_owners import handoffs, own_role
+from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.drain_records import MODULE_ID, Drain, Drains, parse_drains
+from shoal.cluster.state.handoff_state import Stage
+from shoal.cluster.state.history import Kind
+from shoal.cluster.state.node import Node
+
+# The record
+
+
+def record_own_drain(context: Context) -> None:
+    """Tell the cluster that this primary has given away all its slots with their keys."""
+    _merge(context, [Drain(context.myself.shard_id, context.myself.config_epoch)])
+
+
+def receive(context: Context, payload: bytes) -> None:
+    """Adopt a peer's records."""
+    try:
+        drains = parse_drains(payload.decode("ascii"))
+    except ValueError:
+        return
+    _merge(context, drains)
+
+
+def spread(context: Context) -> None:
+    """Drop the records that no node needs, and send the others. Runs periodically, and for each new link."""
+    if context.view.drains:
+        _merge(context, ())
+
+
+def _merge(context: Context, drains: Iterable[Drain]) -> None:
+    view = context.view
+    needed = Drains(drain for drain in view.drains.union(drains) if _is_needed(context, drain))
+    if needed != view.drains:
+        view.drains = needed
+        context.persist(fsync=True)
+    for node in view.others() if needed else ():
+        exchange.send_status(context, node, MODULE_ID, needed, every_ms=context.settings.node_timeout_ms)
+
+
+def _is_needed(context: Context, drain: Drain) -> bool:
+    """Whether a node may have an older copy. If the shard has slots again, that node will sync instead."""
+    members = [node for node in context.view.nodes.values() if node.shard_id == drain.shard_id]
+    if any(node.owns_slots and node.config_epoch > drain.config_epoch for node in members):
+        return False
+    return any(_may_have_older_copy(context, node, drain) for node in members)
+
+
+def _may_have_older_copy(context: Context, node: Node, drain: Drain) -> bool:
+    if node.shard_id != drain.shard_id:
+        return False
+    if node.is_primary:
+        return node.config_epoch < drain.config_epoch
+    if node.is_myself:
+        return not context.primary_link_up and node.shard_primary.config_epoch <= drain.config_epoch
+    return not (node.reports_sync and node.is_working)
+
+
+# The node that was away
+
+
+def set_keeps_lost_keys(context: Context, *, keeps: bool) -> None:
+    """Save whether all our keys are from before our shard lost its last slot."""
+    if context.view.keeps_lost_keys != keeps:
+        context.view.keeps_lost_keys = keeps
+        context.persist(fsync=True)
+
+
+def discard_if_outdated(context: SlotContext) -> None:
+    """Delete the keys that we have kept, if a record shows that they are outdated. Runs after every event."""
+    view = context.view
+    me = context.myself
+    if me.shard_primary.slot_count or context.primary_link_up or context.dataset.is_empty():
+        set_keeps_lost_keys(context, keeps=False)
+        return
+    if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
+        return
+    if not any(_may_have_older_copy(context, me, drain) for drain in view.drains):
+        return
+    heir = _owner_of_our_keys(context) if own_role.may_change_shard(context) else None
+    if me.is_replica and heir is None:
+        return  # no repair takes keys from a replica
+    context.log(Level.NOTICE, "This node's shard was drained in its absence. Deleting its outdated keys.")
+    context.record_own(Kind.ROLE, "deletes its outdated keys, because its shard was drained in its absence")
+    set_keeps_lost_keys(context, keeps=False)
+    if me.is_primary:
+        context.emit(ResetDataset())
+    own_role.leave_shard(context)
+    context.changed(announce=True)
+    if heir is not None:
+        own_role.follow_new_owner(context, heir)
+
+
+def _owner_of_our_keys(context: Context) -> Node | None:
+    """Return a primary that now serves one of the slots in which we have keys."""
+    slots = filter(context.dataset.count_keys_in_slot, range(SLOT_COUNT))
+    return next(filter(None, (context.view.slot_owner[slot] for slot in slots)), None)

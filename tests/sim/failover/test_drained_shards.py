@@ -1,0 +1,102 @@
+"""A node that was away while its slots moved keeps its keys only if they may be the only copies."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import Node
+from tests.sim.nodes.tool import run_tool
+
+KEYS = [f"{tag_of(slot)}key" for slot in (0, 1)]
+
+
+class Drain(Cluster):
+    """The first shard has a replica and two slots, with a key in each. One of its nodes is stopped."""
+
+    def __init__(self, *, absent: int = 0, **directives: object) -> None:
+        super().__init__(1, (1, 0, 0), (2, 8000, 8382), appendonly=True, **directives)
+        self.away, self.source = self.shards[0][absent], self.shards[0][1 - absent]
+        self.target, self.third = self.shards[1][0], self.shards[2][0]
+        self.ask_all(self.shards[0][0], [*(("SET", key, "old") for key in KEYS), ("WAIT", 1, 0)])
+        self.stop(self.away)
+        self.run_until(self.is_settled, "the other node leads")
+
+    def stop(self, node: Node) -> None:
+        node.terminate()
+        self.run_until(lambda: not node.is_alive, f"{node} stops")
+
+    def move_and_delete(self, slots: int, *, by_key: bool = False) -> None:
+        if by_key:
+            for slot, key in enumerate(KEYS[:slots]):
+                setslot = "CLUSTER", "SETSLOT", slot
+                self.ask(self.target, *setslot, "IMPORTING", self.source.id)
+                self.ask(self.source, *setslot, "MIGRATING", self.target.id)
+                self.ask(self.source, "MIGRATE", *self.target.address, key, 0, 1000)
+                self.ask_all(self.target, [(*setslot, "NODE", self.target.id)])
+        else:
+            request = "SLOTSRANGE", 0, slots - 1, "NODE", self.target.id
+            self.ask(self.source, "CLUSTER", "MIGRATESLOTS", *request)
+        self.run_until(lambda: self.source.view.myself.slot_count == 2 - slots, "the slots move")
+        self.run_until(self.is_settled, "all nodes agree")
+        assert self.ask_all(self.target, [("DEL", key) for key in KEYS[:slots]]) == [1] * slots
+
+    def forget_source(self) -> None:
+        for node in self.alive:
+            self.ask_all(node, [("CLUSTER", "FORGET", self.source.id)])
+
+    def bring_back(self) -> None:
+        self.away.start()
+        self.run(3000)
+
+
+@pytest.mark.parametrize("by_key", [False, True], ids=["atomic", "key by key"])
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_a_node_deletes_its_keys_even_if_the_drained_node_is_gone(absent, by_key):
+    drain = Drain(absent=absent)
+    drain.move_and_delete(2, by_key=by_key)
+    drain.stop(drain.source)
+    drain.forget_source()
+    for node in (drain.target, drain.third):
+        drain.stop(node)
+        node.start()
+    drain.bring_back()
+    assert drain.away.view.myself.primary.id == drain.target.id
+    assert not len(drain.away.server.keyspace)
+    assert not drain.away.server.replication.last_copy.files
+    drain.forget_source()
+    drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
+
+
+def test_the_deleted_keys_do_not_return_from_the_files_of_a_node_that_stays_a_primary():
+    drain = Drain(cluster_allow_replica_migration=False)
+    drain.move_and_delete(2)
+    drain.bring_back()
+    drain.away.kill()
+    drain.bring_back()
+    assert not len(drain.away.server.keyspace)
+    assert not drain.away.view.importing
+
+
+def test_after_a_partial_drain_the_old_primary_keeps_no_key_and_no_mark():
+    drain = Drain()
+    drain.move_and_delete(1)
+    cut = drain.network.cut([drain.away.host], [drain.source.host, drain.third.host])
+    drain.bring_back()
+    drain.network.heal(cut)
+    drain.run_until(drain.is_settled, "it follows its successor")
+    assert len(drain.away.server.keyspace) == 1
+    assert not drain.away.view.importing
+
+
+def test_keys_whose_slots_were_taken_by_force_are_restored_despite_an_earlier_failover():
+    drain = Drain()
+    drain.source.kill()
+    drain.ask(drain.target, "CLUSTER", "BUMPEPOCH")
+    drain.ask_all(drain.target, [("CLUSTER", "SETSLOT", slot, "NODE", drain.target.id) for slot in (0, 1)])
+    drain.run(500)
+    drain.bring_back()
+    drain.forget_source()
+    drain.nodes.remove(drain.source)
+    assert run_tool(drain, "fix", "--yes")[0] == 0
+    assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == ["old", "old"]
