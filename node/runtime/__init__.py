@@ -6,6 +6,7 @@
 - `cluster_node.py` extends `node.py` for cluster mode. A standalone node does not import it.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
 - `peer_task_driver.py` runs atomic slot migrations, shard queries and the shared state.
+- `link_reserve.py` keeps file descriptors for the links of a growing cluster.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
 - `shutdown.py` handles SHUTDOWN and signals. `host.py` answers the server's questions about the process.
 - `system.py` has the clocks, tasks and outbound connections, so that the simulator can pass in its own.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from shoal.node.runtime.disk.aof import AppendOnlyFile
+from shoal.node.runtime.link_reserve import count_peers
 from shoal.node.runtime.network.client_listeners import ClientListeners
 from shoal.node.runtime.network.sockets import ListeningFailed
 from shoal.node.runtime.network.tls.certificates import Certificates
@@ -60,10 +61,10 @@ def register_node_hooks(
     config.on_change(["port"], lambda: _apply_port(config, listeners, log))
     config.on_change(["tls-port"], lambda: _rebind(listeners, log, PORT_TAKEN))
     config.on_change(["cluster-sentinel-port"], lambda: _apply_sentinel_port(config, listeners, log))
-    config.on_change(PLAIN_PORTS, lambda: _apply_plain_ports(config, listeners, log))
+    config.on_change(PLAIN_PORTS, lambda: _apply_plain_ports(server, listeners, log))
     config.on_change(["bind"], lambda: _rebind(listeners, log, ADDRESS_TAKEN))
     config.on_change(["tcp-keepalive"], listeners.apply_keepalive)
-    config.on_change(["maxclients"], lambda: _apply_maxclients(config))
+    config.on_change(["maxclients"], lambda: _apply_maxclients(server))
     config.on_change(["oom-score-adj", "oom-score-adj-values"], apply_oom_score)
 
 
@@ -113,10 +114,10 @@ def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -
     _rebind(listeners, log, PORT_TAKEN)
 
 
-def _apply_plain_ports(config: Config, listeners: ClientListeners, log: Log) -> None:
-    check_plain_ports(config)
+def _apply_plain_ports(server: Server, listeners: ClientListeners, log: Log) -> None:
+    check_plain_ports(server.config)
     _rebind(listeners, log, PORT_TAKEN)
-    limit_clients(config, log)
+    limit_clients(server.config, log, count_peers(server))
 
 
 def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
@@ -127,9 +128,9 @@ def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
         raise DirectiveError(error_reply) from None
 
 
-def _apply_maxclients(config: Config) -> None:
-    possible = allow_configured_clients(config)
-    if possible < config.maxclients:
+def _apply_maxclients(server: Server) -> None:
+    possible = max(1, allow_configured_clients(server.config, count_peers(server)))
+    if possible < server.config.maxclients:
         raise DirectiveError(
             f"The operating system is not able to handle the specified number of clients, try with {possible}"
         )

@@ -15,6 +15,7 @@ from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.disk.shared_file import SharedFile
+from shoal.node.runtime.link_reserve import LinkReserve
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
@@ -82,6 +83,9 @@ class ClusterNodeRuntime(NodeRuntime):
         assert self.server.cluster is not None
         self.server.cluster.topology_watchers.append(lambda: self._update_plain_ports(machine))
         self._update_plain_ports(machine)
+        link_reserve = LinkReserve(self.server, self.log)
+        self.server.cluster.topology_watchers.append(link_reserve.update)
+        link_reserve.update()
 
     def _update_plain_ports(self, machine: ClusterMachine) -> None:
         """Close the plain ports while this node has left its cluster, and reopen them afterwards.

@@ -14,6 +14,7 @@ from shoal.node.runtime.network.delivery import has_hung_up, has_undelivered_out
 from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process import clock, garbage_collector
 from shoal.node.runtime.process.blocking_io import BLOCKING_IO
+from shoal.node.runtime.process.file_limit import is_kept_for_files
 
 if TYPE_CHECKING:
     from shoal.node.dataset.keyspace import Keyspace
@@ -77,6 +78,7 @@ class System:
     dial = staticmethod(dial)
     has_hung_up = staticmethod(has_hung_up)
     has_undelivered_output = staticmethod(has_undelivered_output)
+    is_kept_for_files = staticmethod(is_kept_for_files)
     wait_readable = staticmethod(trio.lowlevel.wait_readable)
     wait_writable = staticmethod(trio.lowlevel.wait_writable)
 

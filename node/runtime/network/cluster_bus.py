@@ -32,6 +32,7 @@ from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.listener import keep_alive
 from shoal.node.runtime.network.unknown_peers import UnknownPeers
 from shoal.node.runtime.network.without_epoll import READABLE, new_poller
+from shoal.node.runtime.process.file_limit import KEPT_FROM_THE_BUS, is_kept_for_files
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.link_secret import LinkSigner
@@ -198,6 +199,10 @@ class Bus:
 
     def accept(self, sock: socket.socket) -> None:
         """Adopt a connected, non-blocking socket as an inbound link."""
+        if is_kept_for_files(sock, KEPT_FROM_THE_BUS):
+            self._unknown_peers.close_oldest()  # a member tries again, and gets its place
+            sock.close()
+            return
         with suppress(OSError):  # the peer may have disconnected
             keep_alive(sock, INBOUND_KEEPALIVE_SECONDS)
         link = BusLink(self._next_inbound)

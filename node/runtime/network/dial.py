@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import socket
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import trio
+
+from shoal.node.runtime.process.file_limit import is_kept_for_files
 
 if TYPE_CHECKING:
     from shoal.node.runtime.network.tls.tls_socket import TlsContext
@@ -25,6 +29,9 @@ async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str =
     """
     stream = await trio.open_tcp_stream(host, port, local_address=source_ip or None)
     sock = socket.socket(fileno=stream.socket.detach())
+    if is_kept_for_files(sock):
+        sock.close()
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
     sock.setblocking(False)
     for observe in observers:
         observe(sock)

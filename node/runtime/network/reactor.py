@@ -34,6 +34,7 @@ from shoal.node.runtime.process.other_tasks import OtherTasks
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
+from shoal.node.server.clients.reserve import TOO_MANY_CLIENTS
 from shoal.node.server.jobs.schedule import Schedule
 from shoal.node.server.jobs.stepping import outlasts_input
 from shoal.node.server.server import Server
@@ -451,7 +452,11 @@ class Reactor:
     ) -> Session | None:
         """`accept` for a socket that has its options. Below `maxclients`, this needs no full turn."""
         server = self.server
-        error_reply = server.client_limits.refusal(address, may_use_reserve=kind is ServerSession)
+        if self._system.is_kept_for_files(sock):
+            server.statistics.connections_rejected += 1
+            error_reply: bytes | None = TOO_MANY_CLIENTS
+        else:
+            error_reply = server.client_limits.refusal(address, may_use_reserve=kind is ServerSession)
         if error_reply is not None:
             with suppress(OSError):
                 sock.send(error_reply)

@@ -30,9 +30,13 @@ class UnknownPeers:
 
     def add(self, scope: trio.CancelScope) -> None:
         if len(self._scopes) >= self._limit:
+            self.close_oldest()
+        self._scopes[scope] = None
+
+    def close_oldest(self) -> None:
+        if self._scopes:
             oldest, _ = self._scopes.popitem(last=False)
             oldest.cancel()
-        self._scopes[scope] = None
 
     def discard(self, scope: trio.CancelScope) -> None:
         self._scopes.pop(scope, None)

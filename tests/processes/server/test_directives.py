@@ -179,13 +179,12 @@ def _timer_of(port: int, peer_port: int) -> int:
 
 
 @only_with("a limit of 4096 open files", not 0 <= resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 4096)
-def test_the_limit_of_open_files_follows_the_limit_of_clients(tmp_path: Path) -> None:
+def test_a_node_takes_its_hard_limit_of_open_files(tmp_path: Path) -> None:
     with running_node(
         tmp_path, "--maxclients", "500", command=("prlimit", "--nofile=200:4096", *SHOAL)
     ) as node:
-        assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE)[0] == 532
-        node.ask("CONFIG", "SET", "maxclients", 600)
-        assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE)[0] == 632
+        assert resource.prlimit(node.pid, resource.RLIMIT_NOFILE)[0] == 4096
+        assert node.ask("CONFIG", "SET", "maxclients", 600) == "OK"
 
 
 def test_the_append_only_file_is_turned_on_and_off_while_the_node_runs(tmp_path: Path) -> None:

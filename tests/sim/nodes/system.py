@@ -91,6 +91,9 @@ class SimulatedSystem(System):
         await stream.wait_connected()
         return stream
 
+    def is_kept_for_files(self, sock: Stream) -> bool:
+        return False
+
     def boot_id(self) -> str:
         return f"boot-{self._node.boots}"
 

@@ -11,6 +11,7 @@ from shoal.node.runtime.network.connection import Connection
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.unknown_peers import RefusalLog, UnknownPeers, peer_ip
+from shoal.node.runtime.process.file_limit import is_kept_for_files
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.session import Session
@@ -48,6 +49,10 @@ class TlsClients:
 
     def accept(self, sock: socket.socket, *, kind: type[ServerSession] = ServerSession) -> None:
         """Start the handshake on a connected, non-blocking socket."""
+        if is_kept_for_files(sock):
+            self._handshakes.close_oldest()
+            sock.close()
+            return
         self._pace.total_tokens = STEPS_PER_HANDSHAKE * self._config.max_new_tls_connections_per_cycle
         self._reactor.nursery.start_soon(self._run_handshake, sock, self._certificates.contexts.clients, kind)
 
