@@ -280,9 +280,8 @@ class NodeRuntime:
     def _perform(self, effect: ServerEffect) -> None:
         match effect:
             case SendToPrimary():  # listed first, because each marker has one
-                if self._boot_note is not None:
-                    self._boot_note.check()
-                self.primary_connection.send(effect)
+                if self._boot_note is None or self._boot_note.admits(effect):
+                    self.primary_connection.send(effect)
             case Send():
                 self.bus.send(effect)
             case PublishToCluster() | DeliverPublish() | TopologyChanged() | ReplicateOpenSlots():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
@@ -15,6 +16,7 @@ from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process import clock, garbage_collector
 from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.runtime.process.file_limit import is_kept_for_files
+from shoal.node.runtime.process.working_directory import located
 
 if TYPE_CHECKING:
     from shoal.node.dataset.keyspace import Keyspace
@@ -88,6 +90,19 @@ class System:
         """Changes whenever the machine restarts. Empty where the system does not tell."""
         try:
             return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+        except OSError:
+            return ""
+
+    def mount_id(self, directory: Path) -> str:
+        """Changes whenever a directory's file system is mounted anew. Empty where the system does not tell.
+
+        Linux gives each mounted ext4 or XFS an entry in sysfs, whose inode number it never reuses. The
+        number in /proc/self/mountinfo would not do: it is reused, and differs in each container.
+        """
+        try:
+            device = located(directory).stat().st_dev
+            name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").readlink().name
+            return "".join(str(entry.stat().st_ino) for entry in Path("/sys/fs").glob(f"*/{name}"))
         except OSError:
             return ""
 

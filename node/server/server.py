@@ -334,7 +334,9 @@ class Server:
 
     @property
     def awaits_acknowledgments(self) -> bool:
-        """Whether FAILOVER or a migration must learn of each REPLCONF ACK."""
+        """Whether FAILOVER, a migration or durable mode must look at each REPLCONF ACK."""
+        if self.replication.markers.has_wrong_note:
+            return True
         is_migrating = self.slot_migrations is not None and self.slot_migrations.has_work
         return is_migrating or self.replication.failover.state is FailoverState.WAITING
 

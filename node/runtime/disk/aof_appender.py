@@ -217,6 +217,9 @@ class AofAppender:
         try:
             self.increment.sync()
         except OSError as error:
+            if not self._has_acknowledged_writes:
+                self._sync_failed(error)
+                return
             self.log.warning(
                 "Can't persist AOF for fsync error when the AOF fsync policy is 'always':"
                 f" {error.strerror}. Exiting..."
@@ -289,13 +292,23 @@ class AofAppender:
 
     # --- when the disk fails -----------------------------------------------------------------------
 
+    @property
+    def _has_acknowledged_writes(self) -> bool:
+        """Whether the files have all that was acknowledged, so that an exit loses nothing.
+
+        That is not so before the first rewrite, as after a full sync, nor if the disk had failed before the
+        policy became `always`. The node then refuses writes instead, as with `everysec`.
+        """
+        return self.server.aof.is_whole and self.server.aof.error is None
+
     def _write_failed(self, error: OSError, kept: int) -> None:
         message = f"Error writing to the AOF file: {_reason(error)}"
         if kept:
             message += f". {kept} bytes of an unfinished write could not be removed again"
+        must_exit = self._policy == "always" and self._has_acknowledged_writes
         self.server.aof.write_error = _reason(error)
         self._log_error(message)
-        if self._policy == "always":
+        if must_exit:
             self.log.warning(
                 "Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting..."
             )

@@ -1,29 +1,35 @@
 """Durable mode: a file that says that the AOF has every confirmed write, as long as the machine stays up.
 
 How it arises: with `appendfsync everysec`, the AOF is written before a marker counts, but not fsynced. The
-kernel keeps those bytes when the process is killed, and loses them only with the machine.
+kernel keeps those bytes when the process is killed, and loses them only with the machine or the mount.
 Why it matters: a node that may have lost writes is not complete, and its shard may wait for an absent node.
-The rule: a complete node with a whole AOF notes the machine's boot id and a recent marker. It is complete
-after a restart if the boot id is the same and its AOF reaches that marker. As soon as the AOF lacks a write,
-the note is deleted, before anything more is acknowledged.
+The rule: a complete node with a whole AOF notes the machine's boot id, the mount of its file system and a
+recent marker. It is complete after a restart if both are the same and its AOF reaches that marker. As soon as
+the AOF lacks a write, the note is deleted, before anything more is confirmed.
 
 The note is not a part of nodes.conf, because deleting a file needs neither free space nor an fsync. So a full
 or slow disk stops no confirmation. A note that survives a power failure has the wrong boot id.
+
+A node that cannot delete the note stays up, because its memory may have the last copy of a write. It confirms
+nothing until the note is gone. It goes on confirming if the file system has turned read-only: that has to be
+mounted anew before a node can start on it, which voids the note.
 """
 
 from __future__ import annotations
 
+import errno
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cluster.state.markers import Marker, parse_marker
-from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.disk import Disk
+from shoal.node.server.replication.marker_log import confirms_a_marker
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.server import Server
+    from shoal.node.server.state.effects import SendToPrimary
 
 REFRESH_MS = 1000
 """How far the noted marker may trail the AOF. It exposes an AOF that was replaced by an older one."""
@@ -34,6 +40,10 @@ class BootNote:
         self._server, self._log, self._disk = server, log, disk
         self._path = nodes_conf.with_name(f"{nodes_conf.name}.boot")
         self._boot_id = disk.system.boot_id()
+        self._mount_id = disk.system.mount_id(self._path.parent)
+        self._stamp = f"{self._boot_id}/{self._mount_id}"
+        self._has_failed = False
+        """Whether the note should be gone, and could not be deleted."""
         self._exists = disk.exists(self._path)
         self._marker: Marker | None = None
         self._written_ms = 0
@@ -41,15 +51,21 @@ class BootNote:
     def load(self) -> Marker | None:
         """At startup, after loading: the marker that the AOF must reach for this node to be complete."""
         with suppress(OSError, ValueError):
-            boot_id, marker = self._disk.read(self._path).decode("ascii").split()
-            if boot_id == self._boot_id and self._server.aof.has_all_writes:
+            stamp, marker = self._disk.read(self._path).decode("ascii").split()
+            is_current = stamp in (self._stamp, self._boot_id)  # Shoal 0.5 notes only the boot id
+            if is_current and self._server.aof.has_all_writes:
                 return parse_marker(marker)
         return None
 
     def check(self) -> None:
-        """Delete the note if it has become wrong. Raises CannotPersist."""
-        if self._exists and not self._server.aof.has_all_writes:
+        """Delete the note if it has become wrong. After a failure, only `tick` tries again."""
+        if self._exists and not self._server.aof.has_all_writes and not self._has_failed:
             self._delete()
+
+    def admits(self, message: SendToPrimary) -> bool:
+        """`check`, and return whether to send a message that may be older than the failure of the AOF."""
+        self.check()
+        return not (self._server.replication.markers.has_wrong_note and confirms_a_marker(message.data))
 
     def end_turn(self) -> None:
         """`check`, and replace a missing note now. A kill before the next tick would leave us incomplete."""
@@ -60,7 +76,8 @@ class BootNote:
     def tick(self) -> None:
         server, now_ms = self._server, self._server.keyspace.steady_ms
         state = server.cluster.machine.durable_state if server.cluster is not None else None
-        if state is None or not (state.is_complete and server.aof.has_all_writes and self._boot_id):
+        can_vouch = server.aof.has_all_writes and self._boot_id and not self._has_failed
+        if state is None or not (state.is_complete and can_vouch):
             self._delete()
         elif state.marker is not None and state.marker != self._marker and self._may_write(now_ms):
             self._written_ms = now_ms
@@ -77,7 +94,7 @@ class BootNote:
         self._disk.check_responsive()
         temporary = self._path.with_name(f"{self._path.name}.tmp")
         fd = self._disk.create(temporary)
-        line = f"{self._boot_id} {marker}\n".encode()
+        line = f"{self._stamp} {marker}\n".encode()
         self._disk.write_and_rename(fd, temporary, self._path, [line], fsync=False)
         self._exists, self._marker = True, marker
         self._disk.close(fd)
@@ -88,6 +105,17 @@ class BootNote:
         try:
             self._disk.remove(self._path)
         except OSError as error:
-            self._log.warning(f"Can't delete {self._path}, which vouches for the AOF: {error}. Exiting...")
-            raise CannotPersist from error
+            self._deletion_failed(error)
+            return
         self._exists, self._marker, self._written_ms = False, None, 0
+        self._has_failed = False
+        self._server.replication.markers.has_wrong_note = False
+
+    def _deletion_failed(self, error: OSError) -> None:
+        """Stop confirming, unless the note will be void when a node next reads it."""
+        needs_new_mount = error.errno == errno.EROFS and bool(self._mount_id)
+        self._server.replication.markers.has_wrong_note = not needs_new_mount
+        if not self._has_failed:
+            outcome = "Going on." if needs_new_mount else "This node confirms no write until that succeeds."
+            self._log.warning(f"Can't delete {self._path}, which vouches for the AOF: {error}. {outcome}")
+        self._has_failed = True

@@ -263,8 +263,12 @@ class DurableMode:
         self.disconnected_clients += self.held.disconnect()
 
     def acknowledge(self, replica: Replica, sequence: int) -> None:
-        """Count a replica's REPLCONF ACK for the marker with this sequence number."""
-        if self.confirmations is not None:
+        """Count a replica's REPLCONF ACK for the marker with this sequence number.
+
+        None counts while our boot note is wrong. The marker that our AOF has failed to take was already on
+        its way, and we count as one of its holders. The replica repeats its acknowledgment every second.
+        """
+        if self.confirmations is not None and not self._replication.markers.has_wrong_note:
             self.confirmations.acknowledge(replica, sequence)
 
     def step_down(self) -> None:

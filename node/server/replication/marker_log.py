@@ -22,6 +22,11 @@ def marker_command(text: Marker | int) -> bytes:
     return encode_command((b"REPLCONF", b"GETACK", PREFIX + str(text).encode()))
 
 
+def confirms_a_marker(command: bytes) -> bool:
+    """Whether an encoded command to the primary has the arguments of `MarkerLog.acknowledgment`."""
+    return b"\r\nMARKER\r\n" in command
+
+
 def marker_fields(marker: Marker | None) -> dict[bytes, bytes]:
     return {} if marker is None else {FIELD: str(marker).encode()}
 
@@ -38,6 +43,8 @@ class MarkerLog:
         self.is_promise_saved = True
         self.may_have_saved_position = True
         """Whether nodes.conf may say that the data files have every marker that this node has confirmed."""
+        self.has_wrong_note = False
+        """Whether the boot note still vouches for an AOF that lacks a write. The runtime sets it."""
         self.has_stopped = False
         self.noted: Marker | None = None
         """The marker in the boot note, if that is still valid at startup. The runtime sets it."""
@@ -66,7 +73,12 @@ class MarkerLog:
 
     @property
     def may_confirm(self) -> bool:
-        """False while a new marker would make nodes.conf wrong. See `shoal.cluster.durable.completeness`."""
+        """False while nodes.conf or the boot note would vouch for files that may lack a new marker.
+
+        See `shoal.cluster.durable.completeness`.
+        """
+        if self.has_wrong_note:
+            return self.promised is None
         return (
             not self.may_have_saved_position or self.persistence is Persistence.AOF or self.promised is None
         )

@@ -43,6 +43,10 @@ class Storage:
         self.latency_ms = LATENCY_MS
         self.is_hung = False
         """Whether each fsync blocks. Writes still reach the kernel's cache."""
+        self.error: int | None = None
+        """While set, every change to a file or a name fails with this errno."""
+        self.mount_id = "1"
+        """Empty for a file system that does not show when it is mounted anew."""
         self.after_hang: list[Callable[[], None]] = []
         """The actions that wake the blocked threads."""
         self._unsynced_names: list[dict[str, File]] = []
@@ -58,7 +62,17 @@ class Storage:
             self.after_hang.append(tasks.Task.current.wake)
             await tasks.suspend()
 
+    def check_writable(self) -> None:
+        if self.error is not None:
+            raise OSError(self.error, os.strerror(self.error))
+
+    def remount(self) -> None:
+        """Mount the file system anew, which ends its error."""
+        self.error = None
+        self.mount_id += "+"
+
     def change_names(self) -> dict[str, File]:
+        self.check_writable()
         self._unsynced_names.append(self.files.copy())
         return self.files
 
@@ -152,6 +166,7 @@ class MemoryDisk(Disk):
     def write(self, fd: int, data: bytes | memoryview) -> int:
         self._before_change("write")
         storage = self.storage
+        storage.check_writable()
         if storage.free_bytes is not None and len(data) > self._reusable_bytes.pop(fd, 0):
             if not storage.free_bytes:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -164,6 +179,7 @@ class MemoryDisk(Disk):
         while self.storage.is_hung:
             threads.block()
         self._before_change("sync")
+        self.storage.check_writable()
 
     def sync(self, fd: int) -> None:
         self._before_sync()

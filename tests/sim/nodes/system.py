@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from shoal.node.runtime.process.blocking_io import BlockingIo
@@ -96,6 +97,9 @@ class SimulatedSystem(System):
 
     def boot_id(self) -> str:
         return f"boot-{self._node.boots}"
+
+    def mount_id(self, directory: Path) -> str:
+        return self._node.storage.mount_id
 
     def collect_young(self) -> None:
         """All nodes share one interpreter."""
