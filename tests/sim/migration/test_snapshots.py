@@ -96,9 +96,14 @@ def move_with_a_late_write(**directives) -> Move:
 
 def test_success_means_that_the_target_has_saved_the_last_writes_and_the_pause_had_no_save():
     move = move_with_a_late_write()
-    move.run_until(lambda: not move.source.server.slot_migrations.running, "success", every_ms=1)
-    (job,) = move.source.server.slot_migrations.jobs.values()
-    assert job.pause_ms < SLOW_DISK_MS
+    source = move.source.server
+    move.run_until(lambda: source.gates.paused_slots, "the pause", every_ms=1)
+    while source.gates.paused_slots and not has_slots(move):
+        assert move.target.server.rdb.in_progress_since is None
+        move.run(1)
+    move.run_until(lambda: not source.slot_migrations.running, "success", every_ms=1)
+    (job,) = source.slot_migrations.jobs.values()
+    assert job.pause_ms < 2 * SLOW_DISK_MS  # one fsync, for the target's handoff
     restart_and_check(move, [move.target], "late")
 
 
