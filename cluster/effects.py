@@ -53,6 +53,8 @@ class PersistConfig:
     """
 
     fsync: bool
+    fsync_in_background: bool = False
+    """Make it durable at once, but hold back only the migrations (see `ClusterMode.awaits_fsync`)."""
 
 
 @dataclass(frozen=True, slots=True)

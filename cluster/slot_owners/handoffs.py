@@ -19,6 +19,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header, Update
+from shoal.cluster.effects import PersistConfig
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pings
@@ -84,22 +85,36 @@ def handle(context: SlotContext, event: HandoffEvent) -> None:
 
 
 def _save(context: SlotContext, handoff: Handoff) -> None:
-    """Add or replace a handoff durably."""
+    """Add or replace a handoff."""
     if not context.view.handoffs:
         context.announced_slots = context.myself.shard_primary.slot_bits
     context.view.handoffs[handoff.name] = handoff
     epochs.observe(context, handoff.epoch)
     context.changed()
-    context.persist(fsync=True)
+    _persist(context)
+    if handoff.stage is Stage.DISCARDING:
+        context.persist(fsync=True)  # it may void a grant whose keys a restart has lost
 
 
 def _drop(context: SlotContext, name: str) -> None:
-    """Delete a handoff durably."""
+    """Delete a handoff."""
     context.view.handoffs.pop(name, None)
     if not context.view.handoffs:
         context.last_headers.clear()
     context.changed()
-    context.persist(fsync=True)
+    _persist(context)
+
+
+def _persist(context: SlotContext) -> None:
+    """Save the handoffs. A primary serves its clients during the fsync.
+
+    A power failure may then undo a change that others have seen. So may a failover to a replica that has yet
+    to receive it, which is why each step that relies on a handoff first waits until that is confirmed. A
+    replica waits for the disk at once, because its next acknowledgment confirms the handoff.
+    """
+    context.persist(fsync=context.myself.is_replica)
+    if context.myself.is_primary:
+        context.emit(PersistConfig(fsync=False, fsync_in_background=True))
 
 
 def drop_all(context: SlotContext) -> None:

@@ -127,6 +127,7 @@ class ClusterDriver:
                 if seconds < -LATE_SECONDS:
                     await let_links_read(self._system)
                 await bus.read_ready()
+                saves.tick()
                 self.cluster_event(Tick(self.is_quiescent))
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 self.on_tick()

@@ -114,6 +114,8 @@ class ClusterNodeRuntime(NodeRuntime):
             cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
         )
         self.use_nodes_file_saves(saves)
+        if cluster.view.handoffs:
+            saves.ask(fsync=False, in_background=True)  # a kill may have interrupted their fsync
         self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
         server.replication.markers.noted = self._boot_note.load()
         cluster.data_loaded()
@@ -129,6 +131,12 @@ class ClusterNodeRuntime(NodeRuntime):
         self.config_saves = saves
         self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
         saves.replace_data_files = self._replace_data_files
+        saves.start_task = self._start_task
+        saves.on_fsynced = self._wake_migrations
+
+    def _wake_migrations(self) -> None:
+        if self.server.slot_migrations is not None:
+            self.server.slot_migrations.wake()
 
     def _awaits_save(self) -> bool:
         return self.config_saves is not None and self.config_saves.must_be_durable

@@ -288,9 +288,9 @@ class NodeRuntime:
                 self._apply_to_cluster(effect)  # listed early, because each PUBLISH or SETSLOT has them
             case LogLine(level, text):
                 self.log.write(level, text)
-            case PersistConfig(fsync):
+            case PersistConfig(fsync, fsync_in_background):
                 assert self.config_saves is not None
-                self.config_saves.ask(fsync=fsync)
+                self.config_saves.ask(fsync=fsync, in_background=fsync_in_background)
             case Connect():
                 self.bus.connect(effect)
             case CloseLink():

@@ -35,18 +35,24 @@ class NodesFile:
     def __init__(self, path: Path, disk: Disk, *, tls_cluster: bool = False) -> None:
         self.path = path
         self._tls_cluster = tls_cluster
-        self._disk = disk
+        self.disk = disk
         self._locked_fd = -1
         self._reserves = Reserves(path, disk)
         self._is_padded = False
         """Whether the current file is a former reserve, because the disk was full."""
-        self._is_durable = True
+        self._saves = 0
+        self._durable_saves = 0
+        """How many of them a power failure cannot undo."""
+
+    @property
+    def is_durable(self) -> bool:
+        return self._durable_saves == self._saves
 
     def load(self, warn: Callable[[str], None] = lambda _: None) -> SavedConfig | None:
         """Lock the file and read it; None if it is new or empty. Raises NodesFileError."""
-        self._locked_fd = self._disk.open_to_append(self.path)
+        self._locked_fd = self.disk.open_to_append(self.path)
         self._lock(self._locked_fd)
-        data = self._disk.read(self.path)
+        data = self.disk.read(self.path)
         try:
             text = text_of(data).encode("utf-8", "surrogateescape")
             saved = (
@@ -67,47 +73,47 @@ class NodesFile:
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
         """Replace the file atomically, and durably if `fsync` is set."""
-        self._disk.check_responsive()
+        self.disk.check_responsive()
         data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
         if self._is_padded:
             self._reserves.recycle_nodes_conf()
         try:
-            self._replace(self._disk.create(temporary), temporary, data, fsync=fsync)
+            self._replace(self.disk.create(temporary), temporary, data, fsync=fsync)
         except OSError as error:
             reserve = self._reserves.take(len(data)) if error.errno in FULL else None
             if reserve is None:
                 raise
             fsync = True  # or a power failure could bring back the reserve's old contents
-            padded = data.ljust(self._disk.size(reserve), PADDING)
-            self._replace(self._disk.open_to_overwrite(reserve), reserve, padded, fsync=fsync)
+            padded = data.ljust(self.disk.size(reserve), PADDING)
+            self._replace(self.disk.open_to_overwrite(reserve), reserve, padded, fsync=fsync)
+        self._saves += 1
         if fsync:
-            self._disk.sync_directory_with_timeout(self.path.parent)
-        self._is_durable = fsync
+            self.disk.sync_directory_with_timeout(self.path.parent)
+            self._durable_saves = self._saves
         if not self._is_padded:
             self._reserves.allocate(len(data))
 
     def sync_later(self) -> Callable[[], None] | None:
         """Return a function that fsyncs the last save from any thread, if needed. Raises OSError."""
-        if self._is_durable:
+        if self.is_durable:
             return None
-        fd, self._is_durable = self._disk.duplicate(self._locked_fd), True
+        fd = self.disk.duplicate(self._locked_fd)
+        saves = self._saves
 
         def sync() -> None:
             try:
-                self._disk.sync(fd)
-                self._disk.sync_directory(self.path.parent)
-            except OSError:
-                self._is_durable = False  # retry before the next data is saved
-                raise
+                self.disk.sync(fd)
+                self.disk.sync_directory(self.path.parent)
+                self._durable_saves = max(self._durable_saves, saves)
             finally:
-                self._disk.close(fd)
+                self.disk.close(fd)
 
         return sync
 
     def _replace(self, fd: int, new: Path, data: bytes, *, fsync: bool) -> None:
-        self._disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
-        self._disk.close(self._locked_fd)
+        self.disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
+        self.disk.close(self._locked_fd)
         self._locked_fd = fd
         self._is_padded = is_padded(data)
 

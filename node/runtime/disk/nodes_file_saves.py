@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import Header
@@ -20,6 +21,7 @@ from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.server.state.effects import AppendToAof, FsyncAof
 
 if TYPE_CHECKING:
+    from shoal.node.runtime.disk.aof_appender import StartSoon
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.cluster.cluster_mode import ClusterMode
     from shoal.node.server.state.effects import ServerEffect
@@ -48,7 +50,7 @@ class NodesFileSaves:
 
     Moving 5,000 slots requests 5,000 saves. Each writes the current state, so the last does the work of all.
     A durable save can wait for the first effect that depends on it, or else for the turn's replies. Other
-    saves can wait longer.
+    saves can wait longer. One that only migrations depend on is written in its turn, and fsynced in a thread.
     """
 
     def __init__(
@@ -69,6 +71,14 @@ class NodesFileSaves:
         """Whether that save needs an fsync."""
         self.replace_data_files: Callable[[], None] = lambda: None
         """Raises OSError. The node sets it."""
+        self.start_task: StartSoon = lambda task: None
+        """Runs a task, and then finishes a turn. The node sets it."""
+        self.on_fsynced: Callable[[], None] = lambda: None
+        """Wakes the migrations. The node sets it."""
+        self._needs_background_fsync = False
+        """Whether the next save must start one."""
+        self._background_fsyncs = 0
+        """How many have been requested. Only the last one ends the wait."""
         self._saved = SavedIdentity.of(cluster.view) if is_saved else None
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
@@ -78,12 +88,25 @@ class NodesFileSaves:
         self._not_before = 0.0
         cluster.save_now = self.save_now
 
-    def ask(self, *, fsync: bool) -> None:
+    def ask(self, *, fsync: bool, in_background: bool = False) -> None:
         """Request a save, unless the one for an earlier step of the same batch has covered this step."""
         if self._durable_version == self.cluster.view_version:
             return
         self.is_due = True
         self.must_be_durable = self.must_be_durable or fsync
+        if in_background:
+            self.cluster.awaits_fsync = True
+            self._needs_background_fsync = True
+            self._background_fsyncs += 1
+
+    def tick(self) -> None:
+        """Turn a background fsync that hangs into a failed save, so that migrations can give up."""
+        if self.cluster.awaits_fsync and self.file.disk.watch.is_hung:
+            self._ask_again()
+
+    def _ask_again(self) -> None:
+        """Repeat the save on the event loop, where its failure is handled."""
+        self.is_due = self.must_be_durable = True
 
     def admit(self, effect: ServerEffect) -> ServerEffect | None:
         """Save first if the effect depends on it. Returns the part that is safe to perform, if any."""
@@ -96,7 +119,9 @@ class NodesFileSaves:
         """Do a pending durable save before the turn's replies. Other saves are rate-limited."""
         if self.must_be_durable:
             self.save_if_durable()
-        elif self._clock() >= self._not_before:
+        elif self._clock() >= self._not_before or (
+            self._needs_background_fsync and not self.cluster.save_error
+        ):
             self._save()
 
     def save_if_durable(self) -> None:
@@ -148,6 +173,11 @@ class NodesFileSaves:
             self._durable_version = self.cluster.view_version
             self._saved = SavedIdentity.of(self.cluster.view)
         self.is_due = self.must_be_durable = False
+        if self.file.is_durable:
+            self._end_wait()
+        elif self._needs_background_fsync:
+            self.start_task(partial(self._fsync, self._background_fsyncs))
+        self._needs_background_fsync = False
         if self.cluster.save_error:
             self.cluster.save_error = ""
             self.log.warning(f"{self.file.path} can be saved again.")
@@ -155,6 +185,21 @@ class NodesFileSaves:
             waiting, self._unsaved = self._unsaved.waiting, None
             for effect in waiting:
                 self.cluster.apply(effect)
+
+    async def _fsync(self, number: int) -> None:
+        try:
+            if sync := self.file.sync_later():
+                await self.file.disk.in_background(sync)
+        except OSError:
+            self._ask_again()
+        else:
+            if number == self._background_fsyncs:
+                self._end_wait()
+
+    def _end_wait(self) -> None:
+        if self.cluster.awaits_fsync:
+            self.cluster.awaits_fsync = False
+            self.on_fsynced()
 
     def _failed(self, reason: str) -> None:
         """Log the failure once, and hold back what depends on the save. See `shoal.cluster.state.unsaved`."""

@@ -163,6 +163,8 @@ class ClusterMode:
         self._cached_replies: dict[Hashable, Reply] = {}
         self.save_error = ""
         """Why nodes.conf could not be saved the last time."""
+        self.awaits_fsync = False
+        """Whether a change of the handoffs is not durable yet. The runtime sets it."""
         self.save_now: Callable[[], str] = lambda: ""
         """Saves nodes.conf and returns an error text, which is empty on success. The runtime sets it."""
         self.has_obsolete_files = False

@@ -59,7 +59,7 @@ class Importer(Transfer):
         self._handoff = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
     def attach(self, session: Session, databases: int, is_suspended: Callable[[], bool]) -> None:
-        """Accept the source's connection. The handoff is saved before the reply lets any key arrive."""
+        """Accept the source's connection. No key is stored until the handoff is on disk."""
         assert self._session is None
         self._session = session
         self._loader.begin(each for each in self._databases if each.index < databases)

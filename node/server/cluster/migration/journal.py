@@ -142,13 +142,17 @@ class Journal:
         return self._cluster.save_error
 
     @property
+    def awaits_fsync(self) -> bool:
+        return self._cluster.awaits_fsync
+
+    @property
     def has_all_replicas(self) -> bool:
         """Whether all working replicas are connected and have finished their sync."""
         return self._is_replicated(Position())
 
     def is_confirmed(self) -> bool:
         """Whether the handoffs of earlier turns of the event loop are on disk and on all working replicas."""
-        if self.save_error or self._stream.is_frozen or not self.is_published:
+        if self.save_error or self.awaits_fsync or self._stream.is_frozen or not self.is_published:
             return False
         if self._position.replid != self._stream.history.replid:
             self._position = self.request_acks()  # after a failover, other replicas may be behind

@@ -144,7 +144,7 @@ class SlotMigrations:
         is_expected = job.state is State.CONNECTING and (job.slots, job.source) == (slots, source.id)
         if importer is None or job.outcome is not None or not is_expected:
             raise CommandError("ERR A slot migration with this name exists or was cancelled")
-        importer.attach(session, databases, lambda: self.is_suspended)
+        importer.attach(session, databases, lambda: self._holds_imports)
         session.divert = partial(self._receive, importer)
 
     def fail_import(self, name: str, reason: str) -> None:
@@ -281,6 +281,11 @@ class SlotMigrations:
             or self._view.feigns_failure
         )
 
+    @property
+    def _holds_imports(self) -> bool:
+        """Whether arriving keys must wait. None may reach a file before the handoff that hides it."""
+        return self.is_suspended or self.journal.awaits_fsync
+
     def _resume_saved_handoffs(self) -> None:
         """Continue the migrations from before a restart or a promotion."""
         for handoff in self.journal.handoffs.values():
@@ -409,7 +414,7 @@ class SlotMigrations:
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
         """Pass a command from the source to its importer, or postpone it while nothing can be stored."""
-        if self.is_suspended or not self._eviction.admit_import():
+        if self._holds_imports or not self._eviction.admit_import():
             self.retry_soon(session, argv)
         else:
             importer.receive(argv)
