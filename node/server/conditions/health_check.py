@@ -111,9 +111,14 @@ def catching_up(server: ServerParts) -> HealthChanged:
 
 
 def without_replicas(server: ServerParts) -> HealthChanged:
-    """Rate a durable primary as cut off if no replica is linked, although enough run to replace it."""
+    """Rate a durable primary as cut off if no replica is linked, although enough run to replace it.
+
+    One without a term refuses the links itself. As a broken node, it would veto the recovery that it needs.
+    """
     assert server.cluster is not None
     machine = server.cluster.machine
+    if machine.durable_state is None or machine.durable_state.leading is None:
+        return HEALTHY
     running = sum(node.is_working and not machine.is_broken(node) for node in machine.view.myself.replicas)
     is_alone = _cannot_confirm(server) and _has_no_linked_replica(server)
     if is_alone and running > server.cluster.settings.durable_replicas:

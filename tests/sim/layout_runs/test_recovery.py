@@ -202,3 +202,20 @@ def test_the_tool_gives_away_no_slot_of_which_a_replica_has_keys():
         cluster.ask(node, "CLUSTER", "DELSLOTS", 0)
     with pytest.raises(CliError, match="has keys of slots that have no owner"):
         run_tool(cluster, *FIX)
+
+
+def test_a_durable_shard_recovers_although_its_primary_refuses_two_running_replicas():
+    """The new node joins the shard first. Without a term, the primary lets neither replica link."""
+    fleet = filled(
+        Layout(1, 2), True, named=True, cluster_durable_replicas=1, appendonly=True, cluster_node_timeout=3000
+    )
+    primary = fleet.owner_of(0)
+    lost = replica_of(fleet, primary)
+    fleet.run(3000)
+    for node in fleet.nodes:
+        node.kill(loses_power=True)
+    lost.storage.erase()
+    for node in fleet.nodes:
+        node.start()
+    fleet.settle()
+    assert kept(fleet) == [True, True, True]
