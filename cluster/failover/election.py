@@ -8,7 +8,7 @@ from __future__ import annotations
 from math import inf
 
 from shoal.cluster.bus.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
-from shoal.cluster.durable import missing_directive, terms
+from shoal.cluster.durable import isolated_primary, missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
@@ -39,7 +39,7 @@ def advance(context: FailoverContext) -> None:
     """Start, continue or abandon this replica's election. Runs after every event.
 
     A live primary is replaced too if it is *stale*: it has restarted with an old nodes.conf, or cannot lead
-    its durable shard. It is not marked FAIL, so the request is forced, as in a manual failover.
+    or reach its durable shard. It is not marked FAIL, so the request is forced, as in a manual failover.
     """
     primary = context.myself.primary
     manual = context.manual
@@ -47,6 +47,7 @@ def advance(context: FailoverContext) -> None:
     # first, and by then the primary may be accepting writes again.
     is_manual = manual.can_start and manual.replica is None and context.now_ms < manual.until_ms
     is_primary_stale = terms.is_primary_behind(context) or old_files.must_be_replaced(primary)
+    is_primary_stale = is_primary_stale or isolated_primary.must_be_replaced(context)
     terms.withdraw(context)
     if primary is None or not (is_primary_stale or _needs_failover(context, primary, is_manual)):
         _abandon_attempt(context)
