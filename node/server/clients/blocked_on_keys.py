@@ -22,7 +22,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import cast
 
-from shoal.cluster.routing import Serve, route_blocked
+from shoal.cluster.routing import SERVE, Decision, Request, Serve, route, route_blocked
+from shoal.cluster.slots import key_slot
 from shoal.node.commands.call import KeyWait
 from shoal.node.dataset.database import Database
 from shoal.node.resp.parser import Arguments
@@ -259,7 +260,7 @@ class BlockedOnKeys:
             if wait.gone is None:
                 if not self._hold(session, wait, blocked_key):
                     self._serve_client(session, wait, blocked_key)
-            else:
+            elif not self._redirect_if_moved(session, wait, blocked_key):
                 self.has_left_work = True
                 self.clients.end_wait_soon(session, wait.gone)
 
@@ -272,6 +273,8 @@ class BlockedOnKeys:
 
     def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> None:
         if session.closing:  # killed in this turn: an element popped for it would be lost
+            return
+        if self._redirect_if_moved(session, wait, blocked_key):
             return
         has_finished = None if self._compiled_retry is None else self._compiled_retry(session)
         if has_finished is None:
@@ -320,6 +323,51 @@ class BlockedOnKeys:
         self._held = []
 
     # --- slots that went to another node -----------------------------------------------------------
+
+    def _redirect_if_moved(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
+        """Route a client again if its slot may be in a migration. Returns whether it was turned away.
+
+        How it arises: keys leave this node while a client waits for them.
+        Why it matters: XREADGROUP would report an intact group as deleted, and BLMOVE would create a second
+        copy of its destination.
+        The rule: the command is routed like a new one before it runs again, as in Redis.
+        """
+        cluster = self._context.cluster
+        if cluster is None:
+            return False
+        view = cluster.view
+        if not (view.migrating or view.importing or view.handoffs):
+            return False
+        self.has_left_work = True
+        decision = self._route_again(session, wait, blocked_key.database, blocked_key.key)
+        if isinstance(decision, Serve):
+            return False
+        error = CommandError(decision.error_text(self._context.addressing_for(session)))
+        self.clients.turn_away(session, error)
+        return True
+
+    def _route_again(self, session: Session, wait: KeyWait, database: Database, key: bytes) -> Decision:
+        """Route a blocked command by the slot of its ready key."""
+        cluster = self._context.cluster
+        entry = session.last_entry
+        assert cluster is not None and entry is not None
+        view = cluster.view
+        slot = key_slot(key) if session.home_slot is None else session.home_slot
+        is_ours = view.slot_owner[slot] is view.myself.shard_primary
+        if is_ours and slot not in view.migrating:
+            return SERVE
+        keys = [key, *wait.keys] if wait.destination is None else [key, *wait.keys, wait.destination]
+        present = {each for each in keys if database.peek(each) is not None}
+        self._propagate()
+        request = Request(
+            keys,
+            is_write=entry.is_write,
+            asking=key in present,  # only ASKING has let it wait in an importing slot
+            readonly=session.readonly,
+            may_span_slots=True,
+            home_slot=session.home_slot,
+        )
+        return route(request, view, cluster.settings, present.__contains__)
 
     def redirect_clients(self) -> None:
         """Reply with a redirect or CLUSTERDOWN to the clients whose slot is not served here."""

@@ -41,4 +41,5 @@ cdef class BlockedOnKeys:
     cdef _serve_if_gone(self, BlockedKey blocked_key, kind)
     cdef bint _offer(self, session, wait, BlockedKey blocked_key) except -1
     cdef _serve_client(self, session, wait, BlockedKey blocked_key)
+    cdef bint _redirect_if_moved(self, session, wait, BlockedKey blocked_key) except -1
     cdef bint _hold(self, session, wait, BlockedKey blocked_key) except -1
