@@ -107,6 +107,16 @@ def test_success_means_that_the_target_has_saved_the_last_writes_and_the_pause_h
     restart_and_check(move, [move.target], "late")
 
 
+def test_the_targets_snapshot_does_not_outlive_the_migration_in_its_header():
+    move = saved_move()
+    move.start()
+    assert move.finish()["state"] == "success"
+    move.target.kill()
+    move.target.start()
+    assert move.target.server.rdb.keys_loaded == 1
+    assert not any(b":arriving:" in bytes(file.data) for file in move.target.storage.files.values())
+
+
 def test_replicas_save_too():
     move = saved_move((1, 1, 0))
     move.start()

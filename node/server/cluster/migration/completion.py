@@ -75,6 +75,7 @@ class Completion:
                     if handoffs.get(job.name) is not handoff:
                         break
         if job.state is State.GRANTED and not job.is_export:
+            self._snapshots.note_import(job.slots)
             yield from self._snapshots.save(job)
 
     def _work(self, job: Job, handoff: Handoff) -> Steps:

@@ -3,7 +3,7 @@
 How it arises: the source's next snapshot replaces the last file that has the moved keys.
 Why it matters: if the target then crashes, old and saved keys are lost. If the source crashes before that
 snapshot, they return and exist twice.
-The rule: the target saves its copy before it asks for the pause, and the writes that followed after it has
+The rule: the target saves its copy before it asks for the pause, and again after it has
 the slots. The source waits for that, deletes its copy, and keeps the migration in nodes.conf until it has
 saved too.
 """
@@ -11,6 +11,7 @@ saved too.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level
+from shoal.cluster.slot_sets import slots_of
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, Steps
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.state.context import ServerContext
@@ -34,6 +35,16 @@ class Snapshots:
         """Request a snapshot without waiting, as a replica does when its primary has ended a migration."""
         if self.are_needed:
             self._rdb.save_scheduled = True
+
+    def note_import(self, slots: int) -> None:
+        """Count a finished import as an unsaved change, even if no key was written since the last snapshot.
+
+        The header of that snapshot may still mark the keys as a partial copy, which nobody serves.
+        """
+        keyspace = self._context.keyspace
+        spread, *whole = keyspace.moving_with(slots)
+        if any(map(len, whole)) or any(map(spread.count_in_slot, slots_of(slots))):
+            keyspace.changes += 1
 
     def save_or_fail(self) -> Steps:
         """Wait until a snapshot has all changes so far. Raises MigrationError if a save fails."""
