@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.cli.errors import CliError
+from shoal.cli.file_checks import check_aof
 from shoal.cli.json_files import read_json
 from shoal.cli.network.addresses import Address
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits
@@ -58,6 +60,22 @@ def find_snapshots(source: Path) -> list[Snapshot]:
         if not snapshot.path.is_file():
             raise CliError(f"{snapshot.path} is missing from the backup; nothing was restored")
     return snapshots
+
+
+def unread_files(source: Path, snapshots: Sequence[Snapshot]) -> list[Path]:
+    """Return the other snapshots and the AOFs in a folder. They may have keys that a restore lacks."""
+    patterns = ("*.[rR][dD][bB]", "*.aof", "*/*.aof.manifest")
+    found = {path for pattern in patterns for path in source.absolute().glob(pattern)}
+    return sorted(found.difference(snapshot.path for snapshot in snapshots))
+
+
+def has_later_commands(snapshot: Path, header: Mapping[bytes, bytes]) -> bool:
+    """Whether a snapshot is the base of an AOF that goes on, in the same file or in those beside it."""
+    if b"1" not in (header.get(b"aof-base"), header.get(b"aof-preamble")):
+        return False
+    if any(path.stat().st_size for path in snapshot.parent.glob("*.incr.aof")):
+        return True
+    return check_aof(snapshot, now_ms=0).commands > 0
 
 
 def _listed(directory: Path, nodes: Any) -> list[Snapshot]:

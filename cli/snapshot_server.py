@@ -9,11 +9,14 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import trio
+
 from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.info import read_info
 
 _CONFIG = {"save": "", "databases": "256", "enable-debug-command": "local"}
@@ -49,8 +52,16 @@ class SnapshotServer:
         except CliError as problem:
             lines = self._node.log().removeprefix(earlier_log).splitlines()
             raise CliError(f"cannot load {snapshot}", lines[-1:] or [str(problem)]) from problem
+        await self._wait_for_returned_pops()
         self._loaded = snapshot
         self.skipped_indexes = _SKIPPED_INDEXES in self._node.log().removeprefix(earlier_log)
+
+    async def _wait_for_returned_pops(self) -> None:
+        """Wait until the snapshot's unacknowledged pops are back in their lists, as after a restart."""
+        while True:
+            if (await read_info(self.link, "all")).get("remembered_pops", "0") == "0":
+                return
+            await trio.sleep(POLL_SECONDS)
 
 
 @asynccontextmanager

@@ -7,14 +7,12 @@ through the tool as DUMP payloads. Existing values are kept by default, so a res
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
-from functools import reduce
-from operator import or_
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli.backup_files import Snapshot, find_snapshots
+from shoal.cli.backup_files import Snapshot, find_snapshots, has_later_commands, unread_files
 from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rules
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
@@ -30,6 +28,7 @@ from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
+from shoal.cli.restore_plan import Contents, Part, Plan, Rank, owned_slots, plan_restore
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server, read_formats
@@ -40,11 +39,12 @@ from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
-from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, PAUSED_ON_SOURCE, Stage, parse_handoffs
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, parse_handoffs
 
 _BATCH_KEYS = 200
+_SCAN_KEYS = 2000
 _CONFLICTS_NAMED = 10
 _PARTLY_RESTORED = "The backup may be partly restored. Run this again to complete it."
 
@@ -64,12 +64,17 @@ async def run_restore(
 ) -> int:
     """Restore the keys, function libraries and search indexes. Returns 1 if any of them was left out."""
     snapshots = find_snapshots(source)
-    slots = _owned_by(snapshots).bit_count()
-    if 0 < slots < SLOT_COUNT:
-        printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
+    _warn_of_gaps(source, snapshots, printer)
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(open_snapshot_server())
-        sizes = {snapshot.path: await _check_file(server, snapshot.path, printer) for snapshot in snapshots}
+        sizes: dict[Path, dict[int, int]] = {}
+        contents: dict[Path, Contents] = {}
+        for path in (snapshot.path for snapshot in snapshots):
+            sizes[path], contents[path] = await _check_file(
+                server, path, printer, is_alone=len(snapshots) == 1
+            )
+        plan = plan_restore(snapshots, contents, last_wins=options.replace)
+        _warn_of_copies(plan, printer)
         if choice := _choose(source_database, target_database):
             sizes = _only_database(choice.source, sizes, printer)
         # A script gives --replace on purpose, so only a person is asked.
@@ -82,27 +87,35 @@ async def run_restore(
         used = {
             path: await _map_databases(path, keys, choice, cluster, printer) for path, keys in sizes.items()
         }
-        parts = _plan(snapshots, last_wins=options.replace)
         memory_check = MemoryCheck(cluster, replace=options.replace, may_write=not dry_run)
         if await memory_check.read_limits():
-            for part in parts:
+            for part in plan.parts:
                 printer.step(f"Measuring {part.snapshot.path.name}")
                 await _measure(server, part, used[part.snapshot.path], memory_check)
         memory_check.require(printer, force=force)
         target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
         with open_arrivals(target) as arrivals:
-            restorer = Restorer(target, arrivals, printer, options, dry_run=dry_run)
+            restorer = Restorer(target, arrivals, printer, options, plan.overlap, dry_run=dry_run)
             await arrivals.begin()
             try:
-                for part in parts:
+                for part in plan.parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
                     await restorer.restore(server, part, used[part.snapshot.path], choice)
                 counts = ArrivalCounts(held=restorer.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
+    _report_disputed(restorer.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
     _summarize(restorer, counts, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
+
+
+def _warn_of_gaps(source: Path, snapshots: Sequence[Snapshot], printer: Printer) -> None:
+    slots = owned_slots(snapshots).bit_count()
+    if 0 < slots < SLOT_COUNT:
+        printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
+    for path in unread_files(source, snapshots):
+        printer.warning(f"Ignoring {path}, which is not a snapshot of this backup.")
 
 
 class DatabasePair(NamedTuple):
@@ -136,10 +149,9 @@ def _only_database(
 async def _measure(
     server: SnapshotServer, part: Part, databases: Mapping[int, int], memory_check: MemoryCheck
 ) -> None:
-    slots = part.wanted_slots()
     await server.load(part.snapshot.path)
     for index, into in databases.items():
-        await memory_check.measure(server.link, index, _slots_in(index, slots), into=into)
+        await memory_check.measure(server.link, index, _slots_in(index, part.slots), into=into)
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -171,6 +183,18 @@ async def _map_databases(
     return fitting
 
 
+def _report_disputed(keys: Sequence[bytes], printer: Printer, *, knows_owners: bool) -> None:
+    """Report the keys that have different values in two snapshots. Only one of them can be restored."""
+    if not keys:
+        return
+    some = ", ".join(map(text_of, keys[:_CONFLICTS_NAMED]))
+    problem = f"The snapshots disagree about {count(len(keys), 'key')}, such as {some}"
+    if knows_owners:
+        printer.warning(f"{problem}. Each has the value of its slot's owner.")
+    else:
+        printer.error(f"{problem}. To choose their values, restore one of the files with --replace.")
+
+
 def _summarize(
     restorer: Restorer, counts: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
 ) -> None:
@@ -194,28 +218,43 @@ def _summarize(
     printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **counts.fields()})
 
 
-async def _check_file(server: SnapshotServer, snapshot: Path, printer: Printer) -> dict[int, int]:
-    """Return the number of keys in each database that has keys, or search indexes of its own."""
+async def _check_file(
+    server: SnapshotServer, snapshot: Path, printer: Printer, *, is_alone: bool
+) -> tuple[dict[int, int], Contents]:
+    """Load a snapshot. Return its contents, and the key count of each database with keys or indexes."""
     printer.step(f"Checking {snapshot.name}")
     try:
         await server.load(snapshot)
         used = dict.fromkeys(await databases_with_definitions(server.link), 0)
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
-        _copied_slots(snapshot, 0)
+        header = read_header(snapshot)
+        handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode())
+    except ValueError as problem:
+        raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
-    return used
+    if has_later_commands(snapshot, header):
+        printer.error(
+            f"{snapshot} is only the start of an AOF, so the later writes are left out. "
+            "To keep them, start a server on the AOF, and use shoal import."
+        )
+    if is_alone and not handoffs:
+        return used, Contents(ALL_SLOTS, ())  # nothing depends on where its keys are
+    slots = {home_slot(index) for index in used if index}
+    for keys in server.client.scan("COUNT", _SCAN_KEYS):
+        slots.update(map(key_slot, keys))
+    return used, Contents(bits_of(slots), handoffs)
 
 
-class Part(NamedTuple):
-    """A slot set to restore from one snapshot. `foreign` has the slots that other primaries owned."""
-
-    snapshot: Snapshot
-    slots: int
-    foreign: int
-
-    def wanted_slots(self) -> int:
-        return self.slots & ~_copied_slots(self.snapshot.path, self.foreign)
+def _warn_of_copies(plan: Plan, printer: Printer) -> None:
+    """Name the copies of migrations that are restored, because no snapshot is known to supersede them."""
+    for part in plan.parts:
+        if part.rank >= Rank.PAUSED and (slots := part.slots & ~part.snapshot.owned):
+            amount = count(slots.bit_count(), "slot")
+            printer.warning(
+                f"{part.snapshot.path.name} was saved during a migration of {amount}. "
+                "Their keys are included, but may be outdated or incomplete."
+            )
 
 
 def _slots_in(database: int, wanted: int) -> int:
@@ -228,43 +267,6 @@ def _slots_in(database: int, wanted: int) -> int:
     return ALL_SLOTS if wanted >> home_slot(database) & 1 else 0
 
 
-def _plan(snapshots: Sequence[Snapshot], *, last_wins: bool) -> list[Part]:
-    """Order the work so that a key in two snapshots gets the value that its slot's owner had.
-
-    The other value is in an importing slot, or on a primary that had not learned of its successor yet.
-    """
-    served = []
-    shadowed = []
-    for snapshot in snapshots:
-        others = [other for other in snapshots if other is not snapshot]
-        lost = snapshot.owned & _owned_by(other for other in others if other.epoch > snapshot.epoch)
-        slots = snapshot.importing | lost
-        foreign = _owned_by(others)
-        served.append(Part(snapshot, ALL_SLOTS & ~slots, foreign))
-        if slots:
-            shadowed.append(Part(snapshot, slots, foreign))
-    return shadowed + served if last_wins else served + shadowed
-
-
-def _owned_by(snapshots: Iterable[Snapshot]) -> int:
-    return reduce(or_, (snapshot.owned for snapshot in snapshots), 0)
-
-
-def _copied_slots(snapshot: Path, foreign: int) -> int:
-    """The slots of which a migration left a partial or outdated copy. Their owner's snapshot has the keys."""
-    try:
-        handoffs = parse_handoffs(read_header(snapshot).get(HANDOFFS_FIELD, b"").decode())
-    except ValueError as problem:
-        raise CliError(f"cannot load {snapshot}: {problem}") from problem
-    slots = 0
-    for handoff in handoffs:
-        if handoff.stage in (Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING):
-            slots |= handoff.slots
-        elif handoff.stage in PAUSED_ON_SOURCE:
-            slots |= handoff.slots & foreign
-    return slots
-
-
 class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
@@ -274,6 +276,7 @@ class Restorer:
         arrivals: Arrivals,
         printer: Printer,
         options: MigrateOptions,
+        overlap: int,
         *,
         dry_run: bool,
     ) -> None:
@@ -284,6 +287,10 @@ class Restorer:
         self._options = options
         self._replace = ("REPLACE",) if options.replace else ()
         self._formats: dict[str, Command] = {}
+        self._overlap = overlap
+        self._seen: set[tuple[int, bytes]] = set()
+        """The restored keys of the slots in `overlap`, with their databases."""
+        self.disputed: list[bytes] = []
         self.restored = 0
         self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
@@ -294,7 +301,7 @@ class Restorer:
         self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: DatabasePair | None
     ) -> None:
         """Load one snapshot into the temporary server, and copy its libraries, indexes and keys."""
-        slots = part.wanted_slots()
+        slots = part.slots
         await server.load(part.snapshot.path)
         link = server.link
         await self._copy_libraries(link)
@@ -310,7 +317,7 @@ class Restorer:
             server.client.call("SELECT", index)
             await link.select(index)
             await self._target.select(into)
-            await self._copy_keys(server.client, link, into, _slots_in(index, slots))
+            await self._copy_keys(server.client, link, DatabasePair(index, into), _slots_in(index, slots))
             if not self._dry_run:
                 await self._copy_split_rules(link)
 
@@ -330,7 +337,9 @@ class Restorer:
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
         await self.rules.copy(split, set(self.conflicts))
 
-    async def _copy_keys(self, source: BlockingClient, link: Client, database: int, slots: int) -> None:
+    async def _copy_keys(
+        self, source: BlockingClient, link: Client, database: DatabasePair, slots: int
+    ) -> None:
         """Copy the selected database's keys in `slots`, dumped in the format that each owner reads."""
         owners = self._cluster.key_owners()
         for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
@@ -339,9 +348,29 @@ class Restorer:
                 if owner not in self._formats:
                     self._formats[owner] = await read_formats(self._cluster.connection(owner))
                 source.call("CONFIG", "SET", *self._formats[owner])
+                repeated = [key for key in names if (database.target, key) in self._seen]
+                if repeated:
+                    await self._resolve_repeated(source, link, target, repeated)
+                    names = [key for key in names if (database.target, key) not in self._seen]
                 sent = await self._send(link, target, self._dump(source, names))
                 self.restored += len(sent)
-                self._arrivals.add(database, sent)
+                self._arrivals.add(database.target, sent)
+                self._remember(database, sent)
+
+    def _remember(self, database: DatabasePair, keys: Sequence[SentKey]) -> None:
+        """Remember the restored keys that a later snapshot may have too."""
+        if overlap := _slots_in(database.source, self._overlap):
+            self._seen.update((database.target, key) for key, _ in keys if overlap >> key_slot(key) & 1)
+
+    async def _resolve_repeated(
+        self, source: BlockingClient, link: Client, target: Client, keys: Sequence[bytes]
+    ) -> None:
+        """Record the keys whose value differs from an earlier snapshot's. With `--replace`, this one wins."""
+        if self._dry_run:
+            return  # the target does not have the earlier value to compare with
+        self.disputed += await find_differing(link, target, keys)
+        if self._options.replace:
+            await self._send(link, target, self._dump(source, keys))
 
     def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[SentKey, bytes]:
         """Return the payload of each key."""

@@ -162,7 +162,8 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
             server.keyspace.flush()
             server.keyspace.functions = ()
             server.keyspace.set_module_data({})
-            await _load_in_slices(_load_and_warn(server, saver.path, log), server, saver.disk.system)
+            loading = _load_and_warn(server, saver.path, log, adopts_pops=not request.save)
+            await _load_in_slices(loading, server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
         server.rdb.changes_saved = server.keyspace.changes
@@ -174,9 +175,14 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
     server.blocked.end_wait(request.waiting, reply)
 
 
-def _load_and_warn(server: Server, path: Path, log: Log) -> Slices[None]:
-    """Load an RDB file, and log what was left out, as at startup."""
+def _load_and_warn(server: Server, path: Path, log: Log, *, adopts_pops: bool) -> Slices[None]:
+    """Load an RDB file, and log what was left out, as at startup.
+
+    `adopts_pops` returns its unacknowledged pops to their lists. In a file just saved, they have clients.
+    """
     loader = yield from load_rdb(server, path, keep_expired=False)
+    if adopts_pops:
+        server.pop_log.load(loader.auxiliary)
     for text in loader.warnings:
         log.warning(text)
 

@@ -10,8 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from shoal.cli.embedded import Cluster, Server
+from shoal.cluster.slots import key_slot
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.server.state.remembered_pops import FIELD as POPS_FIELD
+from shoal.node.server.state.remembered_pops import Pop
 from tests.cli.conftest import shoal
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import PATIENT_MS
@@ -92,6 +96,57 @@ def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
     (tmp_path / "nodes.json").unlink()
     assert shoal("restore", emptied.url, tmp_path).status == 0
     assert contents(emptied) == DATA
+
+
+def add_header_field(snapshot: Path, name: bytes, value: bytes) -> None:
+    """Insert an auxiliary field after the version, and turn the checksum off."""
+    data = snapshot.read_bytes()
+    field = b"\xfa" + encode_string(name) + encode_string(value)
+    snapshot.write_bytes(data[:9] + field + data[9:-8] + bytes(8))
+
+
+def plain_snapshot_with(folder: Path, key: str) -> Path:
+    (folder / "nodes.json").unlink()
+    (snapshot,) = [path for path in folder.glob("*.rdb") if DATA[key] in path.read_bytes()]
+    return snapshot
+
+
+def test_the_keys_of_a_migration_are_restored_from_a_file_that_was_saved_before_it_ended(emptied, tmp_path):
+    arriving = Handoff("1" * 40, Stage.ARRIVING, 1 << key_slot(b"b"), "2" * 40, "3" * 40)
+    add_header_field(plain_snapshot_with(tmp_path, "b"), HANDOFFS_FIELD, format_handoffs([arriving]).encode())
+    done = shoal("restore", emptied.url, tmp_path, "--json")
+    assert done.status == 0 and contents(emptied) == DATA
+    assert "during a migration of 1 slot" in str(done.document["warnings"])
+
+
+@pytest.mark.parametrize("options", [(), ("--replace",)])
+def test_snapshots_that_disagree_about_a_key_fail_the_restore(emptied, tmp_path, options):
+    snapshot = plain_snapshot_with(tmp_path, "b")
+    (tmp_path / "equal.rdb").write_bytes(snapshot.read_bytes())
+    done = shoal("restore", emptied.url, tmp_path, "--json", *options)
+    assert (done.status, done.document["restored_keys"]) == (0, 2)
+
+    emptied.reset()
+    other = snapshot.read_bytes().replace(DATA["b"], DATA["b"].upper())
+    (tmp_path / "equal.rdb").write_bytes(other[:-8] + bytes(8))
+    done = shoal("restore", emptied.url, tmp_path, "--json", *options)
+    assert done.status == 1 and "disagree about 1 key, such as b" in str(done.document["errors"])
+
+
+def test_the_base_of_an_aof_does_not_pass_for_all_of_it(emptied, tmp_path):
+    add_header_field(plain_snapshot_with(tmp_path, "b"), b"aof-base", b"1")
+    (tmp_path / "appendonly.aof.1.incr.aof").write_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nc\r\n$1\r\n1\r\n")
+    done = shoal("restore", emptied.url, tmp_path, "--json")
+    assert done.status == 1 and "only the start of an AOF" in str(done.document["errors"])
+    assert "incr.aof" in str(done.document["warnings"])
+
+
+def test_an_unacknowledged_pop_returns_to_its_list(emptied, tmp_path):
+    pop = Pop(number=1, database=0, key=b"{b}jobs", left=True, elements=(b"job",))
+    add_header_field(plain_snapshot_with(tmp_path, "b"), POPS_FIELD, pop.text)
+    assert shoal("restore", emptied.url, tmp_path).status == 0
+    with emptied.client() as client:
+        assert client.lrange("{b}jobs", 0, -1) == [b"job"]
 
 
 def test_a_slot_map_in_utf_16_is_read(emptied, tmp_path):
