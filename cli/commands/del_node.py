@@ -25,6 +25,7 @@ from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_drain
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.plans import Move
+from shoal.support.error_texts import KnownError
 
 _FORCE_ADVICE = "To remove it and give up that data, add --force."
 _RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
@@ -184,7 +185,7 @@ async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
         try:
             await cluster.connection(other.id).call("CLUSTER", "FORGET", node_id)
         except ReplyError as error:
-            if "Unknown node" not in str(error):
+            if not KnownError.UNKNOWN_NODE.matches(error):
                 raise
         except ConnectionLostError as problem:
             printer.warning(f"{problem}; it still knows the removed node")

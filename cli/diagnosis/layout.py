@@ -18,10 +18,9 @@ from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.remedies import shell_command
 from shoal.cluster.state.history import Kind
+from shoal.support.error_texts import KnownError
 
 _FIELDS = "cluster_layout", "cluster_layout_state", "cluster_layout_step", "cluster_layout_obstacle"
-_OUT_OF_MEMORY = "(OOM)"
-"""The error code with which the target of a migration refuses keys."""
 _RAISE_MAXMEMORY = "Raise maxmemory on the target, or set the former layout. It retries within a minute."
 _RETRY_SECONDS = 65
 """A source retries a migration within this time, if the layout still needs it."""
@@ -61,7 +60,7 @@ def failing_migrations(poll: ClusterPoll) -> Iterator[Finding]:
             "failing-migration",
             f"The migration of {slot_names(last.slots)} from {source} to {target} keeps failing.",
             [f"The last {len(failures)} attempts have failed", last.message],
-            _RAISE_MAXMEMORY if _OUT_OF_MEMORY in last.message else advice,
+            _RAISE_MAXMEMORY if KnownError.IMPORT_OUT_OF_MEMORY.matches(last.message) else advice,
             [last.source, last.target],
             last.slots,
         )
@@ -106,7 +105,7 @@ def unmet_layout(poll: ClusterPoll) -> Iterator[Finding]:
         advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
     elif state == "paused":
         command = shell_command("call", poll.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
-    elif errors := [text for text in (obstacle, *_last_failures(poll)) if _OUT_OF_MEMORY in text]:
+    elif errors := list(filter(KnownError.IMPORT_OUT_OF_MEMORY.matches, (obstacle, *_last_failures(poll)))):
         summary = _STATES["waiting"][0]
         evidence.append(f"Waiting: {errors[0]}")
         advice = _RAISE_MAXMEMORY

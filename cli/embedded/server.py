@@ -20,6 +20,7 @@ from shoal.cli.local.directives import effective_values
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
 from shoal.cli.supervisor.ports import reserve_port
+from shoal.support.error_texts import KnownError
 
 if TYPE_CHECKING:
     import redis
@@ -166,7 +167,7 @@ def _write_rdb(node: NodeProcess) -> None:
             node.call("SAVE")
             return
         except Error as problem:
-            if "already in progress" not in str(problem):
+            if not KnownError.SAVE_IN_PROGRESS.matches(problem):
                 raise
         time.sleep(_POLL_SECONDS)
 

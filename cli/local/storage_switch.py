@@ -13,6 +13,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.info_fields import parse_info
+from shoal.support.error_texts import KnownError
 
 
 async def switch_aof(link: Client, wanted: Storage) -> None:
@@ -45,6 +46,6 @@ async def _save(link: Client) -> None:
             await link.call("SAVE", timeout=math.inf)
             return
         except ReplyError as error:
-            if "in progress" not in str(error):
+            if not KnownError.SAVE_IN_PROGRESS.matches(error):
                 raise CliError(f"{link.address} cannot save; see its log. Its AOF has the data.") from error
         await trio.sleep(POLL_SECONDS)

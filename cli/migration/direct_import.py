@@ -26,6 +26,7 @@ from shoal.cli.network.client import CALL_TIMEOUT, Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
+from shoal.support.error_texts import KnownError
 
 NEEDED_COMMANDS = "DUMP, PTTL, EVAL and DEL on the source, and EXISTS on the target"
 _ROUTE_TIMEOUT_MS = 2000
@@ -55,8 +56,9 @@ async def needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> bool
 
 async def _allows(link: Client, *commands: Command) -> bool:
     """Whether the server has these commands, and the user may run them on some keys."""
-    errors = [str(reply) for reply in await link.call_many(commands) if isinstance(reply, ReplyError)]
-    return not any("permissions to run" in error or "unknown command" in error for error in errors)
+    errors = [reply for reply in await link.call_many(commands) if isinstance(reply, ReplyError)]
+    refusals = (KnownError.COMMAND_DENIED, KnownError.UNKNOWN_COMMAND)
+    return not any(refusal.matches(error) for error in errors for refusal in refusals)
 
 
 async def may_evict(cluster: Cluster) -> bool:

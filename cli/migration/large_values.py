@@ -16,6 +16,7 @@ from shoal.cli.migration.target import Target
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_integer, expect_list
+from shoal.support.error_texts import KnownError
 
 _CHUNK_BYTES = 1 << 20
 _CHUNK_ELEMENTS = 2000
@@ -123,7 +124,7 @@ class ChunkReader:
         if not fields:
             return []
         (reply,) = await self._link.call_many([("HPEXPIRETIME", self._key, "FIELDS", len(fields), *fields)])
-        if isinstance(reply, ReplyError) and "unknown command" in str(reply):
+        if isinstance(reply, ReplyError) and KnownError.UNKNOWN_COMMAND.matches(reply):
             return [-1] * len(fields)
         return [expect_integer(each, "reading a hash") for each in expect_list(reply, "reading a hash")]
 

@@ -35,6 +35,7 @@ from shoal.cli.topology.views import parse_cluster_nodes
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 from shoal.support.error_codes import ErrorCode
+from shoal.support.error_texts import KnownError
 
 Result = TypeVar("Result")
 
@@ -310,7 +311,7 @@ class SlotMover:
                 commands.append(("CLUSTER", "SETSLOT", slot, "STABLE"))
             commands.append(("CLUSTER", "SETSLOT", slot, "IMPORTING", route.source_id))
         for command, reply in zip(commands, await route.target.call_many(commands), strict=True):
-            if not (isinstance(reply, ReplyError) and "already the owner" in str(reply)):
+            if not (isinstance(reply, ReplyError) and KnownError.ALREADY_OWNER.matches(reply)):
                 _expect_done(reply, f"opening slot {command[2]!r} on {route.target.address}")
 
     async def _mark_source(self, route: Route, slots: Sequence[int]) -> list[int]:
@@ -341,7 +342,7 @@ class SlotMover:
         for slot, reply in zip(slots, await route.target.call_many(commands), strict=True):
             _expect_done(reply, f"giving slot {slot} to {route.target.address}")
         for slot, reply in zip(slots, await route.source.call_many(commands), strict=True):
-            if isinstance(reply, ReplyError) and "still hold keys" in str(reply):
+            if isinstance(reply, ReplyError) and KnownError.SLOT_HAS_KEYS.matches(reply):
                 raise ReplyError(
                     f"{route.source.address} got new keys in slot {slot} meanwhile; run this again"
                 )
@@ -393,6 +394,6 @@ async def _may_be_durable(node: Client) -> bool:
 
 def _expect_done(reply: Reply, doing: str) -> None:
     """Check a SETSLOT reply. If the node became a replica, the move can resume with its successor."""
-    if isinstance(reply, ReplyError) and "only with masters" in str(reply):
+    if isinstance(reply, ReplyError) and KnownError.NOT_A_PRIMARY.matches(reply):
         raise UnavailableError(f"{reply} ({doing})")
     expect_ok(reply, doing)

@@ -16,6 +16,7 @@ from shoal.cli.network.blocking import encode_command
 from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
 from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
+from shoal.support.error_texts import KnownError
 
 Argument = bytes | str | int
 Command = Sequence[Argument]
@@ -201,7 +202,7 @@ async def authenticate(connection: Client, credentials: Credentials, timeout: fl
     except ReplyError as error:
         if error.code == "NOAUTH":
             raise ReplyError(f"{connection.address} wants a password: add {credentials.options}") from error
-        if "without any password" in str(error):
+        if KnownError.NO_PASSWORD_SET.matches(error):
             raise ReplyError(
                 f"{connection.address} has no password: leave out {credentials.options}, and REDISCLI_AUTH"
             ) from error

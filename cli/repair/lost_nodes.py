@@ -28,6 +28,7 @@ from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.quorum import is_majority
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
+from shoal.support.error_texts import KnownError
 
 _AGREEMENT_TIMEOUT = 5.0
 
@@ -182,7 +183,7 @@ def _is_harmless_refusal(error: ReplyError) -> bool:
 
     The latter forgets it through gossip. These errors are Redis's, and have no code of their own.
     """
-    return "Unknown node" in str(error) or "my master" in str(error)
+    return KnownError.UNKNOWN_NODE.matches(error) or KnownError.IS_OWN_PRIMARY.matches(error)
 
 
 async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> None:

@@ -47,6 +47,7 @@ from shoal.cli.topology.key_counts import count_keys
 from shoal.cli.topology.readiness import wait_until
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.plans import Move
+from shoal.support.error_texts import KnownError
 
 _SLOTS_AT_ONCE = 256
 _SERVING_TIMEOUT = 10.0
@@ -180,7 +181,7 @@ class Repairer:
         commands = [(slot, command) for slot, wanted in work.items() for command in wanted]
         link = self._cluster.connection(node.id)
         outcome = await self._transactions.run(link, [command for _, command in commands])
-        if any("only with masters" in str(reply) for reply in outcome if isinstance(reply, ReplyError)):
+        if any(KnownError.NOT_A_PRIMARY.matches(reply) for reply in outcome if isinstance(reply, ReplyError)):
             return dict.fromkeys(work, CliError(f"{node.address} has become a replica; run this again"))
         return {
             slot: ReplyError(f"{node.address}: {reply} ({' '.join(map(str, command))})")

@@ -29,10 +29,10 @@ from shoal.cli.shell.shards import (
 )
 from shoal.cli.shell.slot_map import parse_redirect
 from shoal.cli.tls_choice import choose_tls
+from shoal.support.error_texts import KnownError
 
 _MAX_REDIRECTS = 16
 _NOTE_TIMEOUT = 2.0
-_ONLY_DATABASE_0 = b"ERR SELECT is not allowed in cluster mode"
 _DEFAULT_ADDRESS = Address(LOCAL_HOST, DEFAULT_PORT)
 
 
@@ -240,8 +240,10 @@ class Session:
 
     def _turns_to_plain_port(self, reply: Frame, node: Address | str) -> bool:
         """Switch to the local cluster's proxies if this reply refuses a database. Returns whether it did."""
-        is_refused = reply.is_error and reply.data == _ONLY_DATABASE_0 and not self._is_in_transaction
-        if not is_refused or self.uses_plain_port or self._plain_address(node) is None:
+        is_refused = reply.is_error and KnownError.ONLY_DATABASE_0.matches(reply.data)
+        if not is_refused or self._is_in_transaction:
+            return False
+        if self.uses_plain_port or self._plain_address(node) is None:
             return False
         self.uses_plain_port = True
         return True

@@ -24,6 +24,7 @@ from shoal.cli.topology.peers import PeerAddress, read_peer_addresses
 from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+from shoal.support.error_texts import KnownError
 
 JOIN_TIMEOUT = 30.0
 _FULL_MESH_UP_TO = 32
@@ -119,7 +120,7 @@ async def _assign_slots_and_epochs(links: Links, shards: Sequence[Shard], order:
 async def _add_slots(link: Client, first: int, last: int) -> None:
     commands: list[Command] = [("CLUSTER", "ADDSLOTSRANGE", first, last)]
     (reply,) = await link.call_many(commands)
-    if isinstance(reply, ReplyError) and "subcommand" in str(reply).lower():
+    if isinstance(reply, ReplyError) and KnownError.UNKNOWN_SUBCOMMAND.matches(reply):
         # Servers before version 7 have only the long form.
         (reply,) = await link.call_many([("CLUSTER", "ADDSLOTS", *range(first, last + 1))])
     expect_ok(reply, f"assigning slots to {link.address}")

@@ -35,6 +35,7 @@ from shoal.cli.topology.views import (
     parse_cluster_nodes,
 )
 from shoal.cluster.slots import SLOT_COUNT, home_slot
+from shoal.support.error_texts import KnownError
 
 Result = TypeVar("Result")
 
@@ -300,7 +301,7 @@ async def read_node(connection: Client) -> LiveNode:
     """Read one node's view and key count. Raises NotInClusterModeError for a standalone server."""
     nodes, keys, info = await connection.call_many([("CLUSTER", "NODES"), ("DBSIZE",), ("CLUSTER", "INFO")])
     if isinstance(nodes, ReplyError):
-        if "cluster support disabled" in str(nodes):
+        if KnownError.CLUSTER_DISABLED.matches(nodes):
             await refuse_plain_port(connection)
             await _require_info(connection)
             raise NotInClusterModeError(

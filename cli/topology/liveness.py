@@ -8,30 +8,34 @@ does not suspect it. So a node that hangs counts as running until the node timeo
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from shoal.cli.errors import CliError
 from shoal.cli.topology.views import Topology, Unreachable
+from shoal.support.error_texts import KnownError
 
-LOGIN_ERROR = re.compile("NOAUTH|WRONGPASS|NOPERM|Unable to AUTH")
 _REFUSALS = {
     "LOADING": "Wait until it has loaded.",
     "BUSY": "Wait for its script, or send SCRIPT KILL or FUNCTION KILL.",
-    "max number of clients": "Close a connection to it. Then raise maxclients there with CONFIG SET."
-    " With shared state, it accepts CLUSTER CONFIG-SET maxclients even now.",
 }
+_RAISE_MAXCLIENTS = (
+    "Close a connection to it. Then raise maxclients there with CONFIG SET."
+    " With shared state, it accepts CLUSTER CONFIG-SET maxclients even now."
+)
 _STILL_CONNECTED = "is unreachable from here, but other nodes are still connected to it"
 
 
 def remedy_for_refusal(error: str) -> str:
     """Return advice for a state in which a node cannot be asked for its conditions, or an empty string."""
-    return next((remedy for symptom, remedy in _REFUSALS.items() if symptom in error), "")
+    if KnownError.TOO_MANY_CLIENTS.matches(error):
+        return _RAISE_MAXCLIENTS
+    return next((remedy for code, remedy in _REFUSALS.items() if code in error), "")
 
 
 def is_refusal(error: str) -> bool:
     """Whether the error comes from a node that runs."""
-    return bool(remedy_for_refusal(error) or LOGIN_ERROR.search(error) or "password" in error)
+    is_about_login = KnownError.LOGIN_REFUSED.matches(error) or KnownError.PASSWORD.matches(error)
+    return is_about_login or bool(remedy_for_refusal(error))
 
 
 def running_but_unreachable(view: Topology) -> set[str]:

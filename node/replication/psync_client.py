@@ -13,6 +13,7 @@ from typing import TypeAlias
 
 from shoal.node.replication.snapshot_framing import MalformedTransferError, SnapshotFraming
 from shoal.node.resp.writer import encode_command
+from shoal.support.error_texts import KnownError
 from shoal.support.lazy_dataclasses import dataclass
 
 MAX_LINE_BYTES = 64 * 1024
@@ -250,7 +251,8 @@ def _is_harmless_error(argv: tuple[bytes, ...], line: bytes) -> bool:
     """An old primary may not know a REPLCONF option, and PING may fail before AUTH."""
     if argv[0] == b"REPLCONF":
         return not line.startswith((b"-NOAUTH", b"-NOPERM"))
-    return argv[0] == b"PING" and line.startswith((b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"))
+    needs_login = line.startswith((b"-NOAUTH", b"-NOPERM")) or KnownError.OLD_NOAUTH.matches(line)
+    return argv[0] == b"PING" and needs_login
 
 
 def _printable(line: bytes) -> str:

@@ -33,12 +33,12 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migrate import READ_ERROR, WRITE_ERROR
 from shoal.node.server.state.effects import MigrateKeys
+from shoal.support.error_texts import KnownError
 
 READ_SIZE = 64 * 1024
 KEYS_PER_BATCH = 64
 """Limits the size of one command, so that the target can serve other clients in between."""
 _NOTHING = object()
-_NOT_ON_PLAIN_PORT = "is not available on the plain port"
 
 
 class TargetFailed(Exception):  # noqa: N818
@@ -279,7 +279,7 @@ class Exchange:
 
     def _handle_refusal(self, batch: _Batch, refusal: str) -> None:
         assert self.link is not None
-        if batch.is_packed and _NOT_ON_PLAIN_PORT in refusal:
+        if batch.is_packed and KnownError.NOT_ON_PLAIN_PORT.matches(refusal):
             self.link.is_plain_port, self.link.has_restore_keys = True, False
             self._refused += batch.keys
         elif len(batch.keys) > 1 or self._wants_other_form(batch, refusal):

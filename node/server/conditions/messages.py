@@ -16,6 +16,7 @@ from shoal.node.server.conditions.condition import ServerParts
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.state.link_login import DENIED
 from shoal.node.server.state.link_proof import DIFFERENT
+from shoal.support.error_texts import KnownError
 
 if TYPE_CHECKING:
     from shoal.node.server.cluster.cluster_mode import ClusterMode
@@ -139,7 +140,7 @@ def not_sharing(server: ServerParts, cluster: ClusterMode) -> str:
     A peer that is only down or slow is not reported, because it catches up by itself.
     """
     missing = server.shared_state.peers.describe_missing()
-    is_refused = DENIED in missing or "max number of clients" in missing
+    is_refused = DENIED in missing or KnownError.TOO_MANY_CLIENTS.matches(missing)
     return f"the last exchange of shared state has failed: {missing}" if is_refused else ""
 
 

@@ -13,6 +13,7 @@ from shoal.node.resp.writer import encode
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.merges import Merge, array, elements, map_like, pairs, text
 from shoal.node.server.state.command_entry import CommandEntry
+from shoal.support.error_texts import KnownError
 
 _DEFAULT_COUNT = 10
 
@@ -87,7 +88,7 @@ def _lines(replies: list[bytes]) -> bytes:
 
 def _killed(replies: list[bytes]) -> bytes:
     """Merge CLIENT KILL. It is enough if one node knows the user or the address."""
-    known = [reply for reply in replies if not reply.startswith(b"-ERR No such ")] or replies
+    known = [reply for reply in replies if not KnownError.NO_SUCH_CLIENT.matches(reply)] or replies
     merge = merges.total if known[0].startswith(b":") else merges.first  # the old syntax replies with OK
     return merges.unless_failed(merge, is_write=False)(known)
 

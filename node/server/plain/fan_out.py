@@ -26,11 +26,11 @@ from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.upstream import Refusal, SessionState, Upstream
 from shoal.node.server.plain.upstream_pool import UpstreamSet
+from shoal.support.error_texts import KnownError
 
 BEST_EFFORT_MS = 1000
 ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
 """For upstreams whose commands the proxy has checked in full."""
-_LACKS_PARTS = b"-ERR unknown command 'PLAIN-PART'"
 
 
 def encode_node_local(argv: Sequence[bytes]) -> bytes:
@@ -188,7 +188,7 @@ class FanOut:
         self._awaited.discard(node)
         if reply is None or self.is_over:
             return
-        if not reply.startswith(_LACKS_PARTS):
+        if not (reply.startswith(b"-") and KnownError.NO_PLAIN_PART.matches(reply)):
             self.replies[node] = reply
         elif self._legacy_request and node.is_primary:
             self._ask(node, self._legacy_request)

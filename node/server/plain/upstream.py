@@ -27,13 +27,14 @@ from shoal.node.server.state.effects import CloseUpstream
 from shoal.node.server.state.link_login import DENIALS, DENIED, LinkLogin
 from shoal.node.server.state.link_proof import DIFFERENT, UNPROVED
 from shoal.node.server.state.session import Session
+from shoal.support.error_texts import KnownError
 from shoal.support.lazy_dataclasses import dataclass
 
 _FENCE = encode_command((FENCE,))
 _ACCEPTED = re.compile(rb"\$\d+\r\n(\w+) (\d+) (\d+)\r\n")
 _OTHER_SERVER = "runs a server that cannot serve a plain port"
-_TRANSIENT = (b"TRYAGAIN ", b"LOADING ", b"BUSY ", b"ERR This instance has cluster support disabled")
-"""Refusals of a handshake that are worth a retry. A node has no cluster until it has loaded its files."""
+_TRANSIENT = (b"TRYAGAIN ", b"LOADING ", b"BUSY ")
+"""Refusals of a handshake that are worth a retry."""
 
 
 def renamed(config: Config, name: bytes, *arguments: bytes) -> list[bytes]:
@@ -220,7 +221,9 @@ class Upstream(UpstreamPipeline):
             self._login.take_reply(printable(error))
             if self._login.refusal:
                 self._end(self._handshake_refusal(error))
-        elif not self._is_introduced and reply.startswith((b"+OK", b"-ERR unknown command")):
+        elif not self._is_introduced and (
+            reply.startswith(b"+OK") or KnownError.UNKNOWN_COMMAND.matches(error)
+        ):
             self._is_introduced = True
         elif error:
             self._end(self._handshake_refusal(error))
@@ -243,9 +246,10 @@ class Upstream(UpstreamPipeline):
 
     def _handshake_refusal(self, error: bytes) -> Refusal:
         """Reword an error of the handshake, so that a client does not take it for one about itself."""
-        if error.startswith(_TRANSIENT):
+        # A node has no cluster until it has loaded its files.
+        if error.startswith(_TRANSIENT) or KnownError.CLUSTER_DISABLED.matches(error):
             return self._unreachable(printable(error))
-        if error.startswith(b"ERR unknown command"):
+        if KnownError.UNKNOWN_COMMAND.matches(error):
             problem = _OTHER_SERVER
         elif printable(error).startswith(DENIALS):
             problem = f"{DENIED}: {printable(error)}"

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_proof import LinkProof
+from shoal.support.error_texts import KnownError
 
 if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
@@ -54,5 +55,5 @@ class LinkLogin:
     def take_reply(self, error: str) -> None:
         """`error` is empty unless the reply is one."""
         self.awaited_replies -= 1
-        if self._as_replica or "without any password" not in error:
+        if self._as_replica or not KnownError.NO_PASSWORD_SET.matches(error):
             self.refusal = self.refusal or error

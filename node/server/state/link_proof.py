@@ -20,6 +20,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+from shoal.support.error_texts import KnownError
 
 if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
@@ -95,7 +96,7 @@ class LinkProof:
         if b"\n" not in data and len(self._input) < MAX_REPLY_BYTES:
             return b""
         reply, self._input = self._input.rstrip(), b""
-        if reply.startswith(b"-ERR unknown command"):
+        if reply.startswith(b"-") and KnownError.UNKNOWN_COMMAND.matches(reply):
             return self._succeed() if self._is_earlier_member() else self._fail(UNPROVED)
         if reply.startswith(b"-"):
             error = "".join(filter(str.isprintable, reply[1:200].decode("utf-8", "replace")))

@@ -1,7 +1,8 @@
 """The one place that recognizes another server's error by its English text.
 
 Decide by an error code wherever there is one: the first word of a reply, or an `ErrorCode`. A text belongs
-here only if Redis, Valkey or an earlier release of Shoal sends it without a code of its own.
+here only if Redis, Valkey or an earlier release of Shoal sends it without a code of its own. The wording
+of older conditions and events is in `cli/topology/older_servers.py`.
 """
 
 from __future__ import annotations
@@ -13,13 +14,43 @@ from shoal.support.error_codes import ErrorCode, split_code
 
 
 class KnownError(Enum):
-    """Replies whose code is only ERR. Shoal sends them in Redis's words, which clients match too."""
+    """Errors that share their first word with others. Each value is a regular expression."""
 
+    # Shoal sends these in Redis's words, which clients match too.
+    UNKNOWN_COMMAND = r"ERR unknown command"
     UNKNOWN_SUBCOMMAND = r"(?i)unknown subcommand"
+    SYNTAX = r"syntax error"
+    COMMAND_DENIED = r"permissions to run"
+    """NOPERM for the command itself, and not for one of its keys."""
+    NO_PASSWORD_SET = r"without any password"
+    PASSWORD = r"password"
+    LOGIN_REFUSED = r"NOAUTH|WRONGPASS|NOPERM|Unable to AUTH"
+    OLD_NOAUTH = r"^-ERR operation not permitted"
+    """What Redis said before it had NOAUTH."""
+    TOO_MANY_CLIENTS = r"max number of clients"
+    NO_SUCH_CLIENT = r"^-ERR No such "
+    """CLIENT KILL knows neither the address nor the user."""
+    SAVE_IN_PROGRESS = r"in progress"
+    """A snapshot or an AOF rewrite is running."""
+    CLUSTER_DISABLED = r"cluster support disabled"
+    ONLY_DATABASE_0 = r"^ERR SELECT is not allowed in cluster mode$"
+    UNKNOWN_NODE = r"Unknown node"
+    IS_OWN_PRIMARY = r"my master"
+    """A replica cannot forget its primary."""
+    NOT_A_PRIMARY = r"only with masters"
+    ALREADY_OWNER = r"already the owner"
+    SLOT_HAS_KEYS = r"still hold keys"
+    IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
+
+    # Earlier releases of Shoal match these too, so their wording cannot change.
+    NOT_ON_PLAIN_PORT = r"is not available on the plain port"
+    NO_PLAIN_PART = r"^-ERR unknown command 'PLAIN-PART'"
+    SHARED_STATE_IS_OFF = r"^ERR cluster-shared-state is off"
 
     def matches(self, error: object) -> bool:
         """Whether an error reply, or an exception that quotes it, is this one."""
-        return re.search(self.value, str(error)) is not None
+        text = error.decode("latin-1") if isinstance(error, bytes) else str(error)
+        return re.search(self.value, text) is not None
 
 
 _MIGRATION_FAILURES = (

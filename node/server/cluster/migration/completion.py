@@ -32,6 +32,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
 from shoal.support.error_codes import ErrorCode
+from shoal.support.error_texts import KnownError
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
 _FINAL_STATES = (b"success", b"failed", b"cancelled")
@@ -236,7 +237,7 @@ def _has_valkey_refused(link: PeerLink, handoff: Handoff, source: str) -> Genera
         ours = [job for job in jobs if isinstance(job, list) and handoff.name.encode() in job]
         if not all(any(state in job for state in _FINAL_STATES) for job in ours):
             return False
-    elif "unknown subcommand" not in str(jobs):
+    elif not KnownError.UNKNOWN_SUBCOMMAND.matches(jobs):
         return False
     text = yield from peer_calls.call(link, encode_command((b"CLUSTER", b"NODES")))
     rows = map(bytes.split, text.splitlines() if isinstance(text, bytes) else ())

@@ -25,6 +25,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.propagation import Propagation
 from shoal.support.error_codes import ErrorCode
+from shoal.support.error_texts import KnownError
 
 SLICE_NS = 1_000_000
 """How long one turn of the event loop encodes keys while clients are active."""
@@ -104,7 +105,7 @@ class Exporter(Transfer):
         needs = (protocol.DATABASES, b"%d" % (highest + 1)) if highest else ()
         request = protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots, *needs)
         reply = yield from peer_calls.call(link, request)
-        if needs and "syntax error" in str(reply):
+        if needs and KnownError.SYNTAX.matches(reply):
             raise MigrationError(
                 f"The target cannot take database {highest}: it does not support cluster-whole-databases"
             )

@@ -20,6 +20,7 @@ from shoal.node.server.cluster.shard_queries.scatter_gather import (
 from shoal.node.server.cluster.shard_queries.scope import Scope
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_login import DENIALS, DENIED
+from shoal.support.error_texts import KnownError
 
 READS = -1
 WRITES = -2
@@ -100,7 +101,7 @@ class Channel:
         """
         address = address_of(self._node)
         text = str(reply)
-        if text.startswith("ERR unknown command"):
+        if KnownError.UNKNOWN_COMMAND.matches(text):
             return f"ERR {address} runs a server that cannot answer a query for all shards"
         if text.startswith(DENIALS):
             return f"ERR {address} {DENIED}: {text}"

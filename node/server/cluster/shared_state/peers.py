@@ -41,6 +41,7 @@ from shoal.node.server.cluster.shared_state.store import Store
 from shoal.node.server.cluster.shared_state.users import SYNC, Login, own_login
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.link_login import DENIALS, DENIED
+from shoal.support.error_texts import KnownError
 
 IS_OFF = "ERR cluster-shared-state is off"
 POLL_MS = 100
@@ -397,7 +398,7 @@ class Peers:
 
     def _handle_error(self, peer: Peer, request: Request, text: str) -> None:
         """Note a peer's error. One without shared state counts as heard, since it has no entries."""
-        if text.startswith((IS_OFF, "ERR unknown command")):
+        if KnownError.SHARED_STATE_IS_OFF.matches(text) or KnownError.UNKNOWN_COMMAND.matches(text):
             self._fail(peer, "does not have cluster-shared-state yes", refuses=True)
             peer.answered_round = request.round
             peer.synced_version = request.version
