@@ -83,7 +83,7 @@ class SourceIndex:
 @cache
 def product_index() -> SourceIndex:
     index = SourceIndex()
-    for path in (*files("*.py", PRODUCT), *cython_files()):
+    for path in (*files("*.py", (*PRODUCT, "src/shoal/support")), *cython_files()):
         index.add(path)
     return index
 
