@@ -122,7 +122,7 @@ def main() -> int:
         if arguments.find_bugs:
             return find_bugs(pool, settings)
         seeds = range(arguments.start, arguments.start + arguments.seeds)
-        return summarize(pool.map(settings.run, seeds), arguments.preset)
+        return summarize(pool.map(settings.run, seeds), "" if arguments.only else arguments.preset)
     finally:
         pool.shutdown(cancel_futures=True)
 

@@ -11,6 +11,8 @@ from tests.sim.migration import trial as migration
 from tests.sim.plain import trial as plain
 from tests.sim.planned import trial as planned
 from tests.sim.planned.coverage import report_coverage
+from tests.sim.planned.operations import OPERATIONS
+from tests.sim.planned.pending import PENDING
 
 
 @cache
@@ -32,9 +34,9 @@ PRESETS = {
     "migration": _migration,
     "absence": lambda seed, only, is_durable: Absence.at_random(seed),
     "episodes": lambda seed, only, is_durable: plain.Trial(seed, only),
-    "planned": lambda seed, only, is_durable: planned.Trial(seed, is_durable=is_durable),
+    "planned": lambda seed, only, is_durable: planned.Trial(seed, only.split(), is_durable=is_durable),
 }
 """Each returns a trial, which has a `cluster` and can `run`."""
-VARIANTS = {"migration": migration.FAULTS, "episodes": plain.EPISODES}
+VARIANTS = {"migration": migration.FAULTS, "episodes": plain.EPISODES, "planned": (*OPERATIONS, *PENDING)}
 COVERAGE_REPORTS = {"planned": report_coverage}
 """Each prints what the seeds have reached, from their counts, and returns whether that is enough."""

@@ -83,6 +83,7 @@ class Ending:
         if not all(node.is_alive for node in cluster.members):
             return
         self._finish_removals()
+        self._move_stranded_replicas()
         self._finish_additions()
         if cluster.options.is_durable:
             self._give_replicas()
@@ -102,6 +103,15 @@ class Ending:
             for node in cluster.removed:
                 if node.id in member.view.nodes:
                     self._terminal.scripts.send(member, "CLUSTER", "FORGET", node.id)
+
+    def _move_stranded_replicas(self) -> None:
+        """A replica that was stopped while its primary was removed needs another."""
+        cluster = self._cluster
+        owners = [node for node in cluster.primaries if node.view.myself.slot_count]
+        for replica in [replica for node in cluster.removed for replica in cluster.replicas_of(node)]:
+            for owner in owners[:1]:
+                cluster.record(f"{replica}: CLUSTER REPLICATE {owner}")
+                self._terminal.scripts.send(replica, "CLUSTER", "REPLICATE", owner.id)
 
     def _finish_additions(self) -> None:
         members = self._cluster.members

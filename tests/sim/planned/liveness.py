@@ -43,15 +43,15 @@ class Liveness:
         began_ms = cluster.scheduler.now
         limit_ms = SERVE_BASE_MS + SERVE_TIMEOUTS * cluster.options.node_timeout_ms
         pause_ms = 10 * cluster.options.max_delay_ms
-        writers = self._workload.writers
-        while silent := [slot for slot in self._servable_slots() if writers[slot].served_ms < began_ms]:
+        served: set[int] = set()
+        while silent := [slot for slot in self._servable_slots() if slot not in served]:
             if cluster.scheduler.now > began_ms + limit_ms:
                 stopped = [node for node in cluster.members if not node.is_alive]
                 cluster.fail(
                     f"no service: slot {silent[0]} of {cluster.latest_owner(silent[0])} took no write for"
                     f" {limit_ms} ms, although its newest copy and a majority run. Stopped: {stopped}"
                 )
-            self._workload.burst(silent, 1)
+            self._workload.probe(silent, served)
             yield pause_ms
             pause_ms = min(2 * pause_ms, cluster.options.node_timeout_ms)
         if len(cluster.alive) < len(cluster.members):

@@ -54,9 +54,13 @@ Steps = Generator[int | _Wait, Any, Any]
 
 
 class Trial:
-    def __init__(self, seed: int, *, is_durable: bool = False) -> None:
+    """`only` names an operation, a pending state, or one of each. All episodes then aim at those."""
+
+    def __init__(self, seed: int, only: Sequence[str] = (), *, is_durable: bool = False) -> None:
         self._rng = Random(f"{seed} schedule")
         self._pairs = assigned_pairs(seed, ASSIGNED_PAIRS)
+        if only:
+            self._pairs = self._rng.choices([pair for pair in PAIRS if set(only) <= set(pair)], k=EPISODES)
         turns_aof_on = any(
             operation == "turn_aof_on" or name == "first_aof" for operation, name in self._pairs
         )
@@ -150,7 +154,7 @@ class Trial:
     # --- the schedule ------------------------------------------------------------------------------
 
     def _run_episodes(self) -> Steps:
-        pairs = self._pairs + self._rng.sample(RISKY_PAIRS, EPISODES - ASSIGNED_PAIRS)
+        pairs = self._pairs + self._rng.sample(RISKY_PAIRS, EPISODES - len(self._pairs))
         self._rng.shuffle(pairs)
         self._workload.burst(self._options.busy_slots, 6)
         yield self._options.tick_ms
@@ -256,6 +260,7 @@ class Trial:
     def _require_service(self) -> Steps:
         yield from self._finish_operations()
         yield from self._liveness.require_service()
+        self._workload.burst(self._options.busy_slots, 1)
 
     def _recover(self) -> Steps:
         """Start all nodes, wait until they serve, and close the open slots."""

@@ -113,6 +113,21 @@ class Worker(_Session):
             self._cluster.scheduler.after(self._rng.choice([0, 0, 50]), self.wake)
 
 
+class Probe(_Session):
+    """Sends one write that changes nothing. The other clients may be waiting on a node that cannot reply."""
+
+    def __init__(self, cluster: PlannedCluster, rng: Random, slot: int, served: set[int]) -> None:
+        super().__init__(cluster, rng, slot)
+        self._served = served
+        self._call(("DEL", f"{tag_of(slot)}probe"), lambda reply: None)
+
+    def _go_on(self, *, has_failed: bool) -> None:
+        for client in self._connections.values():
+            client.socket.close()
+        if not has_failed:
+            self._served.add(self.slot)
+
+
 class Writer(_Session):
     """Sends all commands for the keys of one slot, except the worker's."""
 
@@ -124,9 +139,6 @@ class Writer(_Session):
         self.worker = Worker(cluster, rng, slot, self.queues[1])
         self.is_draining = False
         """Whether it only deletes and pops."""
-        self.served_ms = 0
-        """When the last command that has succeeded was sent."""
-        self._sent_ms = 0
         self._commands_left = 0
 
     @property
@@ -150,8 +162,6 @@ class Writer(_Session):
         self._send_next()
 
     def _go_on(self, *, has_failed: bool) -> None:
-        if not has_failed:
-            self.served_ms = self._sent_ms
         pause_ms = self._rng.choice([10, self._cluster.options.tick_ms // 2] if has_failed else [0, 0, 10])
         self._cluster.scheduler.after(pause_ms, self._send_next)
 
@@ -159,7 +169,6 @@ class Writer(_Session):
         if self.is_busy or self._commands_left <= 0:
             return
         self._commands_left -= 1
-        self._sent_ms = self._cluster.scheduler.now
         if self.is_draining:
             self._remove_any()
         elif self._rng.random() < 0.35:
@@ -167,10 +176,10 @@ class Writer(_Session):
         elif self._rng.random() < 0.5:
             self._push(self._rng.choice(self.queues))
         else:
-            self._write(self._rng.choice(self.registers), f"at-{self._sent_ms}")
+            self._write(self._rng.choice(self.registers), f"at-{self._cluster.scheduler.now}")
 
     def _remove_any(self) -> None:
-        """Remove a key. With none left, one more command shows whether the slot is served."""
+        """Remove a key. With none left, one more command may find a key that has returned."""
         keys = self._keys_to_remove()
         if not keys:
             self._commands_left = 0
@@ -197,17 +206,24 @@ class Writer(_Session):
             if reply is not NO_REPLY:
                 queue.record_push(jobs)
 
-        jobs = queue.new_jobs(self._rng.randint(1, JOBS_PER_COMMAND), self._sent_ms)
+        jobs = queue.new_jobs(self._rng.randint(1, JOBS_PER_COMMAND), self._cluster.scheduler.now)
         self._call(("RPUSH", queue.key, *jobs), record)
 
 
 class Workload:
     def __init__(self, cluster: PlannedCluster, rng: Random) -> None:
+        self._cluster = cluster
+        self._rng = rng
         self.writers = {slot: Writer(cluster, rng, slot) for slot in cluster.options.busy_slots}
 
     def burst(self, slots: Iterable[int], commands: int) -> None:
         for slot in slots:
             self.writers[slot].burst(commands)
+
+    def probe(self, slots: Iterable[int], served: set[int]) -> None:
+        """Send a write for each slot, and add the slot to `served` when that has succeeded."""
+        for slot in slots:
+            Probe(self._cluster, self._rng, slot, served)
 
     def drain(self, slots: Iterable[int]) -> None:
         """Empty these slots, and keep them empty until `refill`."""

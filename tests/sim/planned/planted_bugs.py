@@ -1,0 +1,49 @@
+"""Each function makes a planned operation unsafe. The preset must notice, or it proves nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pytest import MonkeyPatch
+
+from shoal.cli.repair.slot_repair import Repairer
+from shoal.cluster.failover import election
+from shoal.cluster.health import clean_stops
+from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.server.obligations import Obligations
+from tests.sim.bugs import Plant, bug
+from tests.sim.planned.trial import Trial
+
+
+def planned_bug(violation: str, *only: str) -> Callable[[Plant], Plant]:
+    """The trials aim only at the operation or the pending work that provokes the bug."""
+    return bug(violation, trial=lambda seed: Trial(seed, only))
+
+
+@planned_bug("^(lost write|undone)", "restart_cluster")
+def exit_without_a_snapshot(patch: MonkeyPatch) -> None:
+    patch.setattr(ShutdownSequence, "_should_save", lambda shutdown, request: False)
+
+
+@planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica")
+def elect_a_replica_behind_a_stopped_primary(patch: MonkeyPatch) -> None:
+    patch.setattr(clean_stops, "is_behind", lambda context: False)
+    patch.setattr(clean_stops, "reason_to_deny", lambda candidate, primary, header: None)
+
+
+@planned_bug("^undone", "restart_primary", "keys_in_flight")
+def stop_with_keys_in_flight(patch: MonkeyPatch) -> None:
+    patch.setattr(Obligations, "owes_deletions", False)
+
+
+@planned_bug("^no service", "stop_primary")
+def always_wait_for_a_stopped_primary(patch: MonkeyPatch) -> None:
+    patch.setattr(election, "_needs_failover", lambda context, primary, is_manual: is_manual)
+
+
+@planned_bug("^not converged.* is open on", "restart_primary", "open_slot")
+def leave_slots_open(patch: MonkeyPatch) -> None:
+    async def repair_nothing(repairer: Repairer, repairs: object) -> None:
+        pass
+
+    patch.setattr(Repairer, "execute", repair_nothing)

@@ -1,0 +1,46 @@
+"""A sample of `python -m tests.sim --preset planned`, and the bugs that it must find."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.sim.bugs import bugs_of
+from tests.sim.planned.coverage import PAIRS, SEEDS_FOR_ALL_PAIRS, report_coverage
+from tests.sim.planned.trial import Trial
+from tests.sim.runs import Settings, is_found
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_planned_operations_lose_nothing(seed):
+    Trial(seed).run()
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_planned_operations_lose_nothing_in_durable_mode(seed):
+    Trial(seed, is_durable=True).run()
+
+
+@pytest.mark.parametrize("bug", bugs_of("planned"))
+def test_a_planted_bug_is_found(bug):
+    assert is_found(bug)
+
+
+def test_a_failure_names_its_schedule_and_repeats_with_its_seed():
+    settings = Settings(bug=bugs_of("planned")[0])
+    seed, first = next(
+        (seed, run) for seed in range(20) if (run := settings.run(seed, keeps_trace=True)).problem
+    )
+    command, *schedule = first.problem.splitlines()
+    assert command.startswith(f"python -m tests.sim --seed {seed} ")
+    assert any("restart the cluster" in line for line in schedule)
+    assert settings.run(seed, keeps_trace=True).trace == first.trace
+
+
+def test_enough_seeds_must_reach_every_pair(capsys):
+    totals = Counter({"seeds": SEEDS_FOR_ALL_PAIRS, **dict.fromkeys(PAIRS, 1)})
+    assert report_coverage(totals)
+    del totals["fix", "election"]
+    assert not report_coverage(totals)
+    assert "0 times: fix during election" in capsys.readouterr().out
