@@ -183,7 +183,7 @@ class Replication:
         if position is None:
             return
         replid, offset, database = position
-        is_from_stop = stop is not None and (is_replica or offset == stop.offset)
+        is_from_stop = stop is not None and offset == stop.offset
         may_be_lost = self._context.config.cluster_enabled and not (len(keyspace) or is_from_stop)
         if may_be_lost or database >= len(keyspace.databases):
             return
@@ -203,7 +203,7 @@ class Replication:
         An AOF has no position. The record stands in for it, so that offsets never decrease in planned
         operations (see `shoal.cluster.health.clean_stops`). The ID is new, so a full sync follows.
         """
-        self.is_restart_clean = stop is not None and self._matches(stop, is_replica=is_replica)
+        self.is_restart_clean = stop is not None and self._matches(stop)
         if stop is None or not self.is_restart_clean:
             self.provenance.begin_if_empty()
         elif self._loaded_offset is None and stop.offset:
@@ -211,13 +211,10 @@ class Replication:
             if not is_replica:
                 self.stream.keep_backlog()  # or writes would not advance the offset
 
-    def _matches(self, stop: CleanStop, *, is_replica: bool) -> bool:
-        """Whether the loaded files can be those of this stop.
-
-        A replica goes on applying writes during its final snapshot, which may therefore end earlier.
-        """
+    def _matches(self, stop: CleanStop) -> bool:
+        """Whether the loaded files can be those of this stop."""
         if self._loaded_offset is not None:
-            return is_replica or self._loaded_offset == stop.offset
+            return self._loaded_offset == stop.offset
         had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
         return had_keys == stop.has_keys
 
