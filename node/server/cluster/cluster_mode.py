@@ -150,11 +150,7 @@ class ClusterMode:
         self._single_shard: SingleShard | None = None
         self._sentinel_events: list[SentinelEvents] = []
         if context.config.cluster_single_shard:  # first, because its hook may refuse a change
-            self._single_shard = SingleShard(context, machine.view, blocked_on_keys.clients, self.outage)
-            self._sentinel_events = [
-                SentinelEvents(context, pubsub, on_sentinel_port=False),
-                SentinelEvents(context, sentinel_pubsub, on_sentinel_port=True),
-            ]
+            self._start_single_shard(sentinel_pubsub)
         self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
@@ -188,6 +184,15 @@ class ClusterMode:
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         context.cluster = self.machine
         self.update_gates()
+
+    def _start_single_shard(self, sentinel_pubsub: PubSub) -> None:
+        """Create the parts that `cluster-single-shard` adds."""
+        context = self._context
+        self._single_shard = SingleShard(context, self.view, self._blocked_on_keys.clients, self.outage)
+        self._sentinel_events = [
+            SentinelEvents(context, self._pubsub, on_sentinel_port=False),
+            SentinelEvents(context, sentinel_pubsub, on_sentinel_port=True),
+        ]
 
     def data_loaded(self) -> None:
         """Report the slots that have keys to the machine, after the dataset is loaded at startup.
