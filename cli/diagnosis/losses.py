@@ -1,4 +1,4 @@
-"""Warnings for a cluster that serves, but has lost keys or could not survive the loss of a zone."""
+"""Warnings for a cluster that serves, but has lost data or could not survive the loss of a zone."""
 
 from __future__ import annotations
 
@@ -42,6 +42,25 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
                 [member.id],
                 is_warning=True,
             )
+
+
+def discarded_writes(poll: ClusterPoll) -> Iterator[Finding]:
+    """Warn of the writes that a full sync has recently discarded. The cluster is healthy by now."""
+    for member, report in poll.live.items():
+        latest = report.fields.get("discarded_writes")
+        seconds = report.number("discarded_writes_seconds_ago")
+        if latest is None or seconds >= MEMORY_SECONDS:
+            continue
+        events = report.recent_events(Kind.ROLE, member.id, MEMORY_SECONDS)
+        texts = [note.text for note in events if {Tag.DISCARDS, Tag.MAY_DISCARD}.intersection(note.tags)]
+        yield Finding(
+            "discarded-writes",
+            f"{member} has reported a loss of writes in a full sync, {seconds:.0f} seconds ago.",
+            texts or [f"It {latest}"],
+            "Check what clients wrote just before the failure. WAIT or durable mode protects such writes.",
+            [member.id],
+            is_warning=True,
+        )
 
 
 def crowded_zones(poll: ClusterPoll) -> Iterator[Finding]:

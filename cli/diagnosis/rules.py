@@ -31,6 +31,7 @@ _RULES = (
     layout.failing_migrations,
     hosts.wrong_clocks,
     failover.unreplicated_primaries,
+    losses.discarded_writes,
     losses.lost_keys,
     slots.stray_keys,
     losses.crowded_zones,

@@ -52,6 +52,9 @@ class Tag(StrEnum):
     SERVES_EMPTY = "serves-empty"
     EVICTS = "evicts"
     CLAIMED = "claimed"
+    DISCARDS = "discards"
+    MAY_DISCARD = "may-discard"
+    CANNOT_COMPARE = "cannot-compare"
 
 
 _ERROR_PHRASES = {

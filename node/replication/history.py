@@ -28,6 +28,7 @@ class History:
     """
 
     __slots__ = (
+        "ancestry_fields",
         "backlog",
         "initial_replid",
         "offset",
@@ -43,6 +44,8 @@ class History:
         self.initial_replid = replid
         """The ID with which the dataset began, on whichever node. Empty if that is unknown."""
         self.timeline = Timeline()
+        self.ancestry_fields: Callable[[], dict[bytes, bytes]] = dict
+        """Returns the auxiliary fields with the dataset's earlier IDs (see ancestry.py)."""
         self.on_backlog = on_backlog
         """Called when the backlog is created or freed."""
         self.offset = 0

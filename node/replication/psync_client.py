@@ -26,6 +26,8 @@ Other primaries ignore capabilities that they do not know.
 """
 READS_REDIS_8_8 = b"rdb14"
 """The same for the values that came with Redis 8.8, such as arrays."""
+READS_FORK = b"fork-offset"
+"""A capability: if +CONTINUE has a new ID, the last offset of the former one may follow it."""
 EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
 EXPECTS_SHARD = b"shard-id="
@@ -113,6 +115,8 @@ class Continues:
     """A partial resync starts, under `replid` if the primary sent one."""
 
     replid: str | None
+    fork: int | None = None
+    """The last offset of the ID that we asked for, if the primary has another by now and says so."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +219,9 @@ class PsyncClient:
             events.append(SnapshotBegins(fields[1].decode("latin-1"), int(fields[2])))
         elif fields[0] == b"+CONTINUE":
             self.state = LinkState.CONNECTED
-            events.append(Continues(fields[1].decode("latin-1") if len(fields) > 1 else None))
+            replid = fields[1].decode("latin-1") if len(fields) > 1 else None
+            fork = int(fields[2]) if len(fields) > 2 and fields[2].isdigit() and len(fields[2]) < 20 else None
+            events.append(Continues(replid, fork))
         else:
             events.append(Failed(f"PSYNC was refused: {_printable(line)}", refused_sync=True))
 
@@ -228,7 +234,7 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     commands.append(
         (b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8, b"capa", READS_PADDED)
     )
-    commands[-1] += (b"capa", READS_REDIS_8_8)
+    commands[-1] += (b"capa", READS_REDIS_8_8, b"capa", READS_FORK)
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:

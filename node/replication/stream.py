@@ -6,7 +6,10 @@ Replicas and the AOF get the same bytes, rendered once. Only the leading SELECT 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TypeAlias
+
+import hiredis
 
 from shoal.node.resp.writer import encode_command
 
@@ -17,6 +20,8 @@ PING = encode_command((b"PING",))
 GETACK = encode_command((b"REPLCONF", b"GETACK", b"*"))
 MULTI = encode_command((b"MULTI",))
 EXEC = encode_command((b"EXEC",))
+NOT_WRITES = frozenset(b"PING SELECT MULTI EXEC REPLCONF PUBLISH SPUBLISH CLUSTER SCRIPT".split())
+"""The commands of the replication stream and the AOF that change no data."""
 
 
 Operations: TypeAlias = Sequence[tuple[int, bytes]]
@@ -69,3 +74,16 @@ def command_size(argv: Sequence[bytes]) -> int:
         length = len(argument)
         size += length + (6 if length < 10 else 5 + len(str(length)))
     return size
+
+
+def find_writes(data: bytes, offset: int) -> list[int]:
+    """Return the end offset of each write in whole commands of the stream, which follow `offset`."""
+    reader = hiredis.Reader()
+    reader.feed(data)
+    ends = []
+    with suppress(hiredis.ProtocolError):  # a replica has stopped at the same place
+        while isinstance(argv := reader.gets(), list) and argv and all(type(word) is bytes for word in argv):
+            offset += command_size(argv)
+            if argv[0].upper() not in NOT_WRITES:
+                ends.append(offset)
+    return ends

@@ -443,6 +443,7 @@ class NodeRuntime:
     def stop(self) -> None:
         """Flush the AOF and nodes.conf, then cancel all tasks."""
         systemd.report(self.server.config.supervised, systemd.STOPPING)
+        self.server.replication.positions.record()
         self.append_only.finish()
         if self.config_saves is not None:
             self.cluster_driver.stop(self.config_saves)

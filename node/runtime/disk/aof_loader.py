@@ -69,6 +69,7 @@ class AofLoader:
             server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
         keyspace = server.keyspace
         server.replication.provenance.load({})
+        server.replication.positions.loaded.load({})
         server.begin_loading(self._directory.size())
         recording, server.aof.is_recording = server.aof.is_recording, False
         try:
@@ -99,6 +100,8 @@ class AofLoader:
             self._log.warning(
                 f"{self._failed} commands of {file.name} failed, the first {self._first_failure}"
             )
+        if file is self._directory.manifest.base:
+            self._server.replication.positions.loaded.reset_tail()
         kind = "base" if file is self._directory.manifest.base else "incr"
         seconds = self._directory.disk.system.monotonic() - started
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
@@ -125,6 +128,7 @@ class AofLoader:
                         self._server.replication.markers.load(rdb.auxiliary)
                         self._server.pop_log.load(rdb.auxiliary)
                         self._server.replication.provenance.load(rdb.auxiliary)
+                        self._server.replication.positions.loaded.load(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)
@@ -143,6 +147,7 @@ class AofLoader:
 
     def _run_all(self, cursor: ReplayCursor, commands: list[tuple[Arguments, int]]) -> Slices[None]:
         """Run commands, each given with its end offset."""
+        self._server.replication.positions.loaded.read(commands)
         waiting = deque([argv for argv, _ in commands])
         while waiting:
             if (errors := cursor.run_compiled(waiting)) is None:

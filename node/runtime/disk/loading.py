@@ -50,6 +50,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
         await _load_in_slices(loading, server, system)
         server.replication.files_loaded(stop, is_replica=is_replica)
     server.replication.stamps.files_loaded()
+    server.replication.positions.files_loaded()
     system.freeze_existing_objects()
 
 

@@ -14,6 +14,7 @@ from shoal.node.replication.psync_client import (
     HAS_STAMP,
     HAS_WHOLE_DATABASES,
     PROMISED_TERM,
+    READS_FORK,
     READS_OWN_DATA,
     READS_PADDED,
     READS_REDIS_8,
@@ -300,6 +301,7 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         replica.knows_second_id |= value.lower() == b"psync2"
         replica.reads_redis_8 |= value.lower() == READS_REDIS_8
         replica.reads_redis_8_8 |= value.lower() == READS_REDIS_8_8
+        replica.reads_fork |= value.lower() == READS_FORK
         replica.reads_both_listpacks |= value.lower() == READS_PADDED
         replica.has_whole_databases |= value.lower() == HAS_WHOLE_DATABASES
         replica.reads_own_data |= value.lower() == READS_OWN_DATA

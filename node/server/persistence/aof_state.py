@@ -62,6 +62,8 @@ class AofState:
         self._is_recording = False
         self.pending: list[bytes] = []
         """The writes of this turn, in order."""
+        self.before_next_write = b""
+        """A record that is needed only once another write follows."""
         self.reset()
         self._write_error: str | None = None
         self._sync_error: str | None = None
@@ -142,6 +144,9 @@ class AofState:
 
     def append(self, operations: Operations, rendered: bytes) -> None:
         """Buffer writes from a client or from the primary."""
+        if self.before_next_write:
+            self.pending.append(self.before_next_write)
+            self.before_next_write = b""
         if self._context.config.aof_timestamp_enabled:
             self._annotate()
         if len(operations) > 1 or operations[0][0] != self._selector.database:

@@ -10,6 +10,8 @@ from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replication.last_copy import LastCopy
+from shoal.node.server.replication.lost_writes import Snapshot
+from shoal.node.server.replication.positions import Positions
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import (
@@ -35,11 +37,15 @@ class FullSyncReceiver:
         psync_server: PsyncServer,
         rdb: RdbState,
         aof: AofState,
+        last_copy: LastCopy,
+        positions: Positions,
         on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
         self._replid, self._offset = replid, offset
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._rdb, self._aof, self._on_full_sync = rdb, aof, on_full_sync
+        self._last_copy = last_copy
+        self._positions = positions
         self._keyspace = context.keyspace.empty_copy()
         self.loader = RdbLoader(self._keyspace, keep_expired=True, verify_checksum=context.config.rdbchecksum)
         self.received = 0
@@ -69,12 +75,13 @@ class FullSyncReceiver:
             self.blocks_clients = True
             self._rdb.begin_loading()
 
-    def must_wait_for(self, last_copy: LastCopy) -> bool:
+    @property
+    def _snapshot(self) -> Snapshot:
+        return Snapshot(self._replid, self._offset, self.loader.auxiliary)
+
+    def must_wait(self) -> bool:
         """Whether the old dataset must be saved aside before `install`."""
-        loader = self.loader
-        return loader.reader.finished and last_copy.holds_back(
-            self._replid, loader.auxiliary, len(self._keyspace)
-        )
+        return self.loader.reader.finished and self._last_copy.holds_back(self._snapshot, len(self._keyspace))
 
     def install(self) -> int:
         """Replace the dataset and its history in one step. Raises RdbError if the snapshot is incomplete.
@@ -85,6 +92,7 @@ class FullSyncReceiver:
         if not self.loader.reader.finished:
             raise RdbError("it ends too early")
         self._open_gates()
+        self._last_copy.report_loss(self._snapshot)
         self._psync_server.disconnect_replicas()
         context.keyspace.adopt(self._keyspace)
         self._keyspace.close()
@@ -93,6 +101,7 @@ class FullSyncReceiver:
             context.effects.append(RestartAof())
         self._stream.history.adopt(self._replid, self._offset)
         self._stream.keep_backlog()
+        self._positions.copied(auxiliary)
         for text in self.loader.warnings:
             context.log(Level.WARNING, text)
         self._on_full_sync(auxiliary)

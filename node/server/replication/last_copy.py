@@ -8,6 +8,8 @@ The rule:
   restarts change them. So files and full syncs also carry the ID with which a dataset began, empty.
 - If the primary's initial ID differs from ours, the complete snapshot waits until our dataset is in a file of
   its own. That file is written from memory, which is at least as recent as the data files.
+- A primary that restarts without keys takes a new initial ID. Nothing is saved if its ancestry shows that it
+  has all our writes, and so has deleted those keys (see lost_writes.py).
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
   earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
@@ -22,6 +24,7 @@ from collections.abc import Mapping
 from shoal.node.replication.history import History
 from shoal.node.replication.timeline import parse_timeline
 from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.replication.lost_writes import LostWrites, Snapshot
 from shoal.node.server.replication.provenance import INITIAL_REPLID, SHARD, parse_id
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import KeepDataset
@@ -30,8 +33,11 @@ from shoal.node.server.state.effects import KeepDataset
 class LastCopy:
     """Decides when to request `KeepDataset`, and has its state."""
 
-    def __init__(self, context: ServerContext, history: History, rdb: RdbState) -> None:
+    def __init__(
+        self, context: ServerContext, history: History, rdb: RdbState, lost_writes: LostWrites
+    ) -> None:
         self._context, self._history, self._rdb = context, history, rdb
+        self._lost_writes = lost_writes
         self.is_redirected = False
         """Whether REPLICAOF has named a primary with which this node has not synced yet."""
         self.files: list[str] = []
@@ -46,12 +52,13 @@ class LastCopy:
     def is_saving(self) -> bool:
         return self._saving is not None
 
-    def holds_back(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
+    def holds_back(self, snapshot: Snapshot, keys: int) -> bool:
         """Whether a complete snapshot must wait for a copy. If so, one is being saved."""
         context, position = self._context, (self._history.replid, self._history.offset)
         if position == self._saved or not (len(context.keyspace) and context.config.replica_kept_copies):
             return False
-        is_unrelated = self._is_unrelated(replid, auxiliary, keys)
+        auxiliary = snapshot.auxiliary
+        is_unrelated = self._is_unrelated(snapshot, keys)
         if not (is_unrelated or self._has_lost_writes(auxiliary)):
             return False
         if self._saving is None:
@@ -63,15 +70,20 @@ class LastCopy:
             )
         return True
 
+    def report_loss(self, snapshot: Snapshot) -> None:
+        """Say which writes the snapshot lacks, whether or not a copy was saved."""
+        self._lost_writes.report(snapshot, expects_other_data=self._expects_other_data(snapshot.auxiliary))
+
     def _has_lost_writes(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         primary = parse_timeline(auxiliary)
         return not self._expects_other_data(auxiliary) and self._history.timeline.has_writes_lost_by(primary)
 
-    def _is_unrelated(self, replid: str, auxiliary: Mapping[bytes, bytes], keys: int) -> bool:
+    def _is_unrelated(self, snapshot: Snapshot, keys: int) -> bool:
+        auxiliary = snapshot.auxiliary
         history, own_keys = self._history, len(self._context.keyspace)
         initial_replid = parse_id(auxiliary.get(INITIAL_REPLID, b""))
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
-        if replid in ours or initial_replid in ours:
+        if snapshot.replid in ours or initial_replid in ours or self._lost_writes.has_all_writes(snapshot):
             return False
         return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
 

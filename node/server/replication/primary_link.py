@@ -34,6 +34,7 @@ from shoal.node.server.replication.failover import CoordinatedFailover, Failover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.marker_log import MarkerLog
+from shoal.node.server.replication.positions import Positions
 from shoal.node.server.replication.psync_server import PsyncServer
 from shoal.node.server.replication.stamps import Stamps
 from shoal.node.server.state.context import ServerContext
@@ -83,6 +84,7 @@ class PrimaryLink:
         markers: MarkerLog,
         last_copy: LastCopy,
         stamps: Stamps,
+        positions: Positions,
         replay: Replay,
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
@@ -90,6 +92,7 @@ class PrimaryLink:
         self._context, self._stream, self._psync_server = context, stream, psync_server
         self._failover, self._aof = failover, aof
         self._markers, self._last_copy, self._stamps = markers, last_copy, stamps
+        self._positions = positions
         self._term = markers.promised
         """In durable mode, the term of the current connection."""
         self._new_receiver, self._link_ids = new_receiver, link_ids
@@ -410,8 +413,8 @@ class PrimaryLink:
                 self._feed_snapshot(data)
             case SnapshotEnds():
                 self._end_full_sync()
-            case Continues(replid):
-                self._begin_partial_resync(replid)
+            case Continues(replid, fork):
+                self._begin_partial_resync(replid, fork)
             case Failed(reason, refused_sync):
                 if refused_sync:
                     self._stamps.sync_refused(reason)
@@ -419,12 +422,13 @@ class PrimaryLink:
                 if self.link_id:  # otherwise this node is a primary again
                     self.drop(reason)
 
-    def _begin_partial_resync(self, replid: str | None) -> None:
+    def _begin_partial_resync(self, replid: str | None, fork: int | None) -> None:
         """Continue at the current offset, possibly under the ID of a newly promoted primary."""
         self._failover.agreed()
         history = self._stream.history
         self._context.log(Level.NOTICE, "Successful partial resynchronization with master.")
         self._stream.keep_backlog()
+        self._positions.resumed(replid or history.replid, fork)
         if replid is not None and replid != history.replid:
             history.shift(replid)
             self._psync_server.disconnect_replicas()
@@ -455,7 +459,7 @@ class PrimaryLink:
 
     def _end_full_sync(self) -> None:
         assert self.incoming is not None
-        self._is_keeping = self.incoming.must_wait_for(self._last_copy)
+        self._is_keeping = self.incoming.must_wait()
         if self._is_keeping:
             return
         try:

@@ -24,7 +24,8 @@ def provenance_fields(context: ServerContext, history: History) -> dict[bytes, b
         SHARD: context.cluster.data_shard if context.cluster else "",
         INITIAL_REPLID: history.initial_replid,
     }
-    return {name: value.encode() for name, value in values.items() if value} | history.timeline.fields()
+    fields = {name: value.encode() for name, value in values.items() if value}
+    return fields | history.timeline.fields() | history.ancestry_fields()
 
 
 def as_commands(fields: Mapping[bytes, bytes]) -> bytes:

@@ -61,6 +61,8 @@ class PsyncServer:
         self._stamps.advance()  # a snapshot needs the gap
         if history.continues(replid, offset):
             reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
+            if replica.reads_fork and replica.knows_second_id and replid != history.replid:
+                reply += b" %d" % (history.second_offset - 1)
             self._attach(replica)
             session.send_bytes(reply + b"\r\n")
             self._stream.put_online(replica, offset)

@@ -25,7 +25,9 @@ from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
 from shoal.node.server.replication.last_copy import LastCopy
+from shoal.node.server.replication.lost_writes import LostWrites
 from shoal.node.server.replication.marker_log import MarkerLog
+from shoal.node.server.replication.positions import Positions
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.provenance import Provenance
 from shoal.node.server.replication.psync_server import PsyncServer
@@ -69,7 +71,9 @@ class Replication:
         self.markers = MarkerLog(context, stream, aof)
         self.provenance = Provenance(context, self.history, aof)
         self.stamps = Stamps(context, stream, aof)
-        self.last_copy = LastCopy(context, self.history, rdb)
+        self.positions = Positions(context, stream, aof)
+        self.lost_writes = LostWrites(context, self.history, self.positions)
+        self.last_copy = LastCopy(context, self.history, rdb, self.lost_writes)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
         self.psync_server = PsyncServer(context, stream, self.full_sync, self.stamps)
         self.failover = CoordinatedFailover(
@@ -83,6 +87,8 @@ class Replication:
             psync_server=self.psync_server,
             rdb=rdb,
             aof=aof,
+            last_copy=self.last_copy,
+            positions=self.positions,
             on_full_sync=on_full_sync,
         )
         self._link_ids = count(1)
@@ -108,6 +114,7 @@ class Replication:
     def tick(self, steady_ms: int) -> None:
         if self.primary_link is not None:
             self.primary_link.tick(steady_ms)
+        self.positions.tick()
         self.stamps.advance()
         self.failover.tick()
         self.psync_server.tick(steady_ms)
@@ -179,6 +186,7 @@ class Replication:
         """
         self.markers.load(auxiliary)
         self.provenance.load(auxiliary)
+        self.positions.loaded.load(auxiliary)
         keyspace, position = self._context.keyspace, parse_position(auxiliary)
         if position is None:
             return
@@ -264,6 +272,7 @@ class Replication:
             markers=self.markers,
             last_copy=self.last_copy,
             stamps=self.stamps,
+            positions=self.positions,
             replay=self._replay,
             new_receiver=self._new_receiver,
             link_ids=self._link_ids,
@@ -309,7 +318,8 @@ class Replication:
 
         The offset and the marker go too. With them, the empty dataset would pass for a copy of the shard's.
         """
-        if self.primary_link is not None:
+        was_replica = self.primary_link is not None
+        if was_replica:
             self.become_primary()
             self.stream.marker = None  # a primary keeps it, because its confirmations go on counting
         self.psync_server.disconnect_replicas()
@@ -317,6 +327,8 @@ class Replication:
         self.history.initial_replid = self.history.replid
         self.history.timeline = Timeline()
         self._context.keyspace.flush()
+        # A primary's keys were outdated, and so are its replicas'. They must not take that for a loss.
+        self.positions.begin([] if was_replica else self.positions.segments())
         if self._context.config.appendonly:
             self._aof.suspend()
 

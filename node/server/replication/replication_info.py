@@ -35,7 +35,17 @@ def replication_lines(context: ServerContext, replication: Replication) -> str:
         f"repl_backlog_size:{context.config.repl_backlog_size}\r\n"
         f"repl_backlog_first_byte_offset:{backlog.first_offset if backlog is not None else 0}\r\n"
         f"repl_backlog_histlen:{len(backlog) if backlog is not None else 0}\r\n"
+        f"{_loss_lines(context, replication)}"
     )
+
+
+def _loss_lines(context: ServerContext, replication: Replication) -> str:
+    """Shoal's own fields, which appear once a full sync has discarded writes."""
+    report = replication.lost_writes.last_report
+    if report is None:
+        return ""
+    seconds = (context.keyspace.steady_ms - report.at_ms) // 1000
+    return f"discarded_writes:{report.text}\r\ndiscarded_writes_seconds_ago:{seconds}\r\n"
 
 
 def _primary_lines(context: ServerContext, primary_link: PrimaryLink, offset: int) -> str:

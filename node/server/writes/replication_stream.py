@@ -35,6 +35,8 @@ class ReplicationStream:
         """The online replicas that still read from the backlog."""
         self.primary_database: Callable[[], int] | None = None
         """On a replica, returns the database that its primary has selected. None on a primary."""
+        self.before_branch: Callable[[str, bool], None] = lambda replid, keeps_backlog: None
+        """Called before this node takes a new ID of its own."""
         self._selector = DatabaseSelector()
         self._acks_requested_at = -1
         self.shared_changes = 0
@@ -98,11 +100,15 @@ class ReplicationStream:
         In a cluster, offsets start at 1. Offset 0 marks a replica without data there, and the replicas of a
         new shard would look like that until the first write.
         """
-        self.history.restart(self._new_replid(), int(self._context.config.cluster_enabled))
+        replid = self._new_replid()
+        self.before_branch(replid, False)
+        self.history.restart(replid, int(self._context.config.cluster_enabled))
 
     def branch_history(self) -> None:
         """Continue under a new ID. The old one stays valid up to the current offset."""
-        self.history.shift(self._new_replid())
+        replid = self._new_replid()
+        self.before_branch(replid, True)
+        self.history.shift(replid)
 
     def keep_backlog(self) -> None:
         self.history.keep_backlog(self._context.config.repl_backlog_size)

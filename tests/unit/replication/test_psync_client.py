@@ -58,7 +58,7 @@ def test_psync_is_sent_after_all_handshake_replies() -> None:
         [b"AUTH", b"user", b"secret"],
         [b"REPLCONF", b"listening-port", b"7001"],
         [b"REPLCONF", b"ip-address", b"10.0.0.1"],
-        b"REPLCONF capa eof capa psync2 capa rdb12 capa padded capa rdb14".split(),
+        b"REPLCONF capa eof capa psync2 capa rdb12 capa padded capa rdb14 capa fork-offset".split(),
     )
     assert link.feed(b"-NOAUTH Authentication required.\r\n+OK\r\n+OK\r\n+OK\r\n") == []
     [event] = link.feed(b"+OK\r\n")

@@ -1,0 +1,129 @@
+"""Reports the writes that a full sync discards, because the primary lacks them.
+
+How it arises: a primary is replaced, a replica that was behind wins an election, or a primary restarts from
+older files or none. A partial resync never discards anything, so each such loss ends in a full sync.
+Why it matters: clients were told that those writes had succeeded, and only this node knows of them.
+The rule:
+- Before the snapshot replaces the dataset, this node compares the two ancestries (see positions.py).
+- Without a shared ID, all keys are lost if the two datasets began separately, unless this node was meant to
+  get other data. Otherwise it says that it cannot tell, which is no alarm: other servers send no ancestry.
+- In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from shoal.cluster.effects import Level
+from shoal.cluster.state.history import Kind, Tag
+from shoal.node.replication.ancestry import (
+    UNMEASURED,
+    Loss,
+    Segment,
+    compare,
+    find_fork,
+    parse_last_writes,
+    parse_segments,
+)
+from shoal.node.replication.history import History
+from shoal.node.replication.timeline import parse_timeline
+from shoal.node.server.replication.positions import ANCESTRY, LAST_WRITES, Positions
+from shoal.node.server.replication.provenance import INITIAL_REPLID, parse_id
+from shoal.node.server.state.context import ServerContext
+
+CANNOT_TELL = "cannot tell whether its primary has all its writes, because they share no known replication ID"
+
+
+class Snapshot(NamedTuple):
+    """The primary's side of a full sync."""
+
+    replid: str
+    offset: int
+    auxiliary: Mapping[bytes, bytes]
+
+    @property
+    def segments(self) -> list[Segment]:
+        """Other servers and earlier releases show only their current ID."""
+        segments = parse_segments(self.auxiliary.get(ANCESTRY, b""))
+        return segments or [Segment(self.replid, self.offset, written=self.offset)]
+
+
+class Report(NamedTuple):
+    text: str
+    """A sentence without its subject, which is this node."""
+    at_ms: int
+
+
+class LostWrites:
+    """Compares the dataset with a snapshot that is about to replace it."""
+
+    def __init__(self, context: ServerContext, history: History, positions: Positions) -> None:
+        self._context = context
+        self._history = history
+        self._positions = positions
+        self.last_report: Report | None = None
+        """The latest loss, for INFO."""
+
+    def has_all_writes(self, snapshot: Snapshot) -> bool:
+        """Whether the ancestries prove that the snapshot lacks nothing."""
+        fork = find_fork(self._positions.segments(), snapshot.segments)
+        return fork is not None and self._compare(snapshot, *fork) is None
+
+    def report(self, snapshot: Snapshot, *, expects_other_data: bool) -> None:
+        """Say what the snapshot lacks. Call this before it replaces the dataset."""
+        fork = find_fork(self._positions.segments(), snapshot.segments)
+        if fork is None:
+            if len(self._context.keyspace) and not expects_other_data:
+                self._report_without_fork(snapshot)
+            return
+        loss = self._compare(snapshot, *fork)
+        is_durable = self._context.gates.is_durable
+        if loss is None or (is_durable and self._history.timeline.confirmed <= fork[1].marker):
+            return
+        self._warn(loss)
+
+    def _compare(self, snapshot: Snapshot, index: int, theirs: Segment) -> Loss | None:
+        ours = self._positions.segments()[index:]
+        if theirs.replid == snapshot.replid and ours[0].end <= theirs.end:
+            ours[0] = ours[0]._replace(tail=0)  # it comes from the stream that the primary is still writing
+        last_writes = parse_last_writes(snapshot.auxiliary.get(LAST_WRITES, b""))
+        return compare(ours, theirs, last_writes, self._positions.list_writes)
+
+    def _report_without_fork(self, snapshot: Snapshot) -> None:
+        history = self._history
+        initial_replid = parse_id(snapshot.auxiliary.get(INITIAL_REPLID, b""))
+        if initial_replid not in ("", history.initial_replid, history.replid, history.second_replid):
+            keys = len(self._context.keyspace)
+            text = f"discards all its keys ({keys}), because its primary has begun anew without them"
+            self._publish(text, Tag.DISCARDS)
+        elif history.timeline.has_writes_lost_by(parse_timeline(snapshot.auxiliary)):
+            self._warn(UNMEASURED)
+        else:
+            self._context.log(Level.NOTICE, f"This node {CANNOT_TELL}.")
+            self._context.record(Kind.ROLE, CANNOT_TELL, tags=(Tag.CANNOT_COMPARE,))
+
+    def _warn(self, loss: Loss) -> None:
+        if loss.is_certain:
+            self._publish(f"discards writes that its primary lacks: {describe(loss)}", Tag.DISCARDS)
+        else:
+            reason = "the amount is unknown, because one of them has restarted without its exact offset"
+            self._publish(f"may discard writes that its primary lacks: {reason}", Tag.MAY_DISCARD)
+
+    def _publish(self, text: str, tag: Tag) -> None:
+        context = self._context
+        self.last_report = Report(text, context.keyspace.steady_ms)
+        context.log(Level.WARNING, f"This node {text}.")
+        context.record(Kind.ROLE, text, tags=(tag,))
+
+
+def describe(loss: Loss) -> str:
+    """Say how much is lost, and what is unknown about that."""
+    prefix = "at least " if loss.is_partial else ""
+    commands = f"{prefix}{loss.writes} command{'' if loss.writes == 1 else 's'}"
+    size = f"{prefix}{loss.size} bytes of the replication stream"
+    if loss.writes and loss.size:
+        return f"{commands} in {size}"
+    if loss.size:
+        return f"an unknown number of commands in {size}"
+    return commands if loss.writes else "the amount is unknown"

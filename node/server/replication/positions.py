@@ -1,0 +1,315 @@
+"""Keeps the dataset's ancestry (see `node/replication/ancestry.py`), in memory and in the data files.
+
+Nothing here runs per write. Each tick compares the number of changes, and the backlog is read only on demand.
+
+Snapshots have the ancestry as an auxiliary field. An AOF has no offsets, so it gets records, which travel
+like the values of provenance.py: the ancestry before the first write under a new ID, and the last segment now
+and then and at a clean stop. After a crash, the writes that follow the last record are counted.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+
+from shoal.node.replication.ancestry import (
+    UNCOUNTED,
+    LastWrites,
+    Segment,
+    format_last_writes,
+    format_segments,
+    parse_last_writes,
+    parse_segments,
+)
+from shoal.node.replication.stream import NOT_WRITES, find_writes
+from shoal.node.resp.parser import Arguments
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.replication.auxiliary_fields import parse_position
+from shoal.node.server.replication.provenance import as_commands
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.writes.replication_stream import ReplicationStream
+
+ANCESTRY = b"shoal-ancestry"
+POSITION = b"shoal-position"
+LAST_WRITES = b"shoal-last-writes"
+
+MAX_ANCESTORS = 32
+MAX_LAST_WRITES = 512
+RECORD_EVERY_BYTES = 4096
+RECORD_EVERY_MS = 5000
+MAX_ROUTINE_SCAN_BYTES = 32 * 1024
+MAX_SCAN_BYTES = 1 << 20
+"""Parsing more of the backlog would stall the node."""
+
+
+class LoadedAncestry:
+    """The ancestry in the files that are being loaded."""
+
+    def __init__(self) -> None:
+        self.load({})
+
+    def load(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        """Take the fields of a snapshot. One of another server or release may have only its position."""
+        self._segments = parse_segments(auxiliary.get(ANCESTRY, b""))
+        if not self._segments and (position := parse_position(auxiliary)):
+            replid, offset, _ = position
+            self._segments = [Segment(replid, offset, written=offset)]
+        self.last_writes = parse_last_writes(auxiliary.get(LAST_WRITES, b""))
+        self.reset_tail()
+
+    def reset_tail(self) -> None:
+        """The commands so far are part of the last record, as those of an AOF's base are."""
+        self._tail = 0
+        self._tail_before_multi: int | None = None
+
+    def read(self, commands: Sequence[tuple[Arguments, int]]) -> None:
+        """Take the records among commands of the AOF, and count the writes after the last one."""
+        for argv, _ in commands:
+            name = argv[0]
+            if name not in NOT_WRITES:
+                self._tail += 1
+            elif name == b"MULTI":
+                self._tail_before_multi = self._tail
+            elif name == b"EXEC":
+                self._tail_before_multi = None
+            elif name == b"REPLCONF":
+                self._read_record(argv[-1])
+
+    def _read_record(self, argument: bytes) -> None:
+        name, _, value = argument.partition(b"=")
+        if name == ANCESTRY:
+            self._segments = parse_segments(value)
+            self.reset_tail()
+        elif name == POSITION:
+            self._segments[-1:] = parse_segments(value)
+            self.reset_tail()
+
+    @property
+    def segments(self) -> list[Segment]:
+        """An incomplete transaction does not count, because the loader drops it."""
+        if not self._segments or self._segments[-1].tail == UNCOUNTED:
+            return list(self._segments)
+        *earlier, last = self._segments
+        tail = self._tail if self._tail_before_multi is None else self._tail_before_multi
+        return [*earlier, last._replace(tail=last.tail + tail)]
+
+
+class Positions:
+    """Follows the dataset from one replication ID to the next, and knows the offset of its last write."""
+
+    def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
+        self._context = context
+        self._stream = stream
+        self._history = stream.history
+        self._aof = aof
+        self.loaded = LoadedAncestry()
+        self._has_served = not context.config.cluster_enabled
+        """Until then, a restarted primary writes only by itself, for example to expire keys."""
+        self._recorded_ms = 0
+        self.begin([])
+        stream.before_branch = self._branch
+        stream.history.ancestry_fields = self.fields
+
+    # --- a new dataset -----------------------------------------------------------------------------
+
+    def begin(self, segments: Sequence[Segment], last_writes: LastWrites | None = None) -> None:
+        """Start from a dataset with this ancestry. The history must have its new position."""
+        history = self._history
+        self._ancestors = list(segments)
+        continues = bool(segments) and segments[-1].replid == history.replid
+        self._tip = self._ancestors.pop() if continues else Segment(history.replid, history.offset)
+        """The segment that is being written. Only `current` has its end and its marker."""
+        self._next: tuple[str, int] | None = None
+        """On a replica that has yet to reach its new primary's fork: that node's ID, and the fork."""
+        self._last_writes = last_writes or LastWrites()
+        self._changes = self._context.keyspace.changes
+        self._sampled_offset = history.offset
+        self._last_batch: tuple[int, int] | None = None
+        """The offset before the latest writes, and `written` before them, until `written` is exact."""
+        self._boundaries = deque([history.offset], maxlen=4)
+        """Recent offsets at which a command begins, so that the backlog can be parsed from there."""
+        self._in_backlog = {history.replid}
+        """The IDs whose offsets are those of the backlog."""
+        self._recorded = self._tip
+        self._recorded_changes = self._changes
+        self._aof.before_next_write = b""
+
+    def files_loaded(self) -> None:
+        """At startup: continue the ancestry of the data files."""
+        segments = self.loaded.segments
+        if segments:
+            segments[-1] = segments[-1]._replace(marker=self._marker)
+        self.begin(segments, self.loaded.last_writes)
+        self._announce_tip()
+
+    def copied(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        """Take the ancestry of the primary's snapshot, which has replaced the dataset."""
+        self.loaded.load(auxiliary)
+        self.begin(self.loaded.segments, self.loaded.last_writes)
+        self._has_served = True
+
+    # --- a new replication ID ----------------------------------------------------------------------
+
+    def resumed(self, replid: str, fork: int | None) -> None:
+        """Handle a partial resync under `replid`. Up to `fork`, the stream still is that of our old ID."""
+        self._sample()
+        self._has_served = True
+        if replid == self._history.replid:
+            return
+        self._in_backlog.add(replid)
+        if fork is None:  # our old segments would seem to end too early
+            self._ancestors.clear()
+            self._next = None
+            self._tip = Segment(replid, self._history.offset, self._tip.written)
+            self._announce_tip()
+        else:
+            self._next = replid, fork
+            self._sample()
+
+    def _branch(self, replid: str, keeps_backlog: bool) -> None:
+        """End the current segment, because this node goes on under an ID of its own."""
+        self._close(self.current(), replid)
+        self._last_writes = self._list_last_writes(self._ancestors[-1]) or self._last_writes
+        if not keeps_backlog:
+            self._in_backlog.clear()
+        self._in_backlog.add(replid)
+        self._boundaries.clear()
+
+    def _close(self, ended: Segment, replid: str) -> None:
+        self._ancestors = [*self._ancestors, ended][-MAX_ANCESTORS:]
+        self._tip = Segment(replid, ended.end)
+        self._next = None
+        self._last_batch = None
+        self._announce_tip()
+
+    def _list_last_writes(self, segment: Segment) -> LastWrites | None:
+        for since in self._boundaries:
+            ends = self.list_writes(segment.replid, since, segment.end, max_bytes=MAX_ROUTINE_SCAN_BYTES)
+            if ends is not None:
+                since, *latest = [since, *ends][-MAX_LAST_WRITES:]
+                return LastWrites(segment.replid, since, tuple(latest))
+        return None
+
+    # --- the current position ----------------------------------------------------------------------
+
+    def _sample(self) -> None:
+        """Note whether there were writes since the last call."""
+        context = self._context
+        if context.gates.is_script_suspended or context.gates.loading:
+            return  # those changes are not in the stream
+        offset = self._history.offset
+        self._has_served = self._has_served or self._is_serving
+        if context.keyspace.changes != self._changes and self._has_served:
+            if self._history.backlog is None:
+                self._tip = self._tip._replace(tail=UNCOUNTED)
+            elif offset > self._sampled_offset:
+                self._last_batch = self._sampled_offset, self._tip.written
+                self._tip = self._tip._replace(written=offset)
+        self._changes = context.keyspace.changes
+        self._sampled_offset = offset
+        if not self._boundaries or offset >= self._boundaries[-1] + RECORD_EVERY_BYTES:
+            self._boundaries.append(offset)
+        if self._next is not None and offset >= self._next[1]:
+            self._pass_fork(*self._next)
+
+    def _pass_fork(self, replid: str, fork: int) -> None:
+        """Split what this replica has received between the old ID and the new."""
+        self._find_last_write()
+        written = self._tip.written
+        self._close(self._tip._replace(end=fork, written=min(written, fork), marker=self._marker), replid)
+        self._tip = Segment(replid, self._history.offset, written if written > fork else 0)
+        self._announce_tip()
+
+    @property
+    def _is_serving(self) -> bool:
+        cluster = self._context.cluster
+        if cluster is None:
+            return False
+        return cluster.view.state_ok and cluster.view.myself.is_primary and not cluster.view.keeps_lost_keys
+
+    @property
+    def _marker(self) -> tuple[int, ...]:
+        marker = self._stream.marker
+        return () if marker is None else (marker.term.number, marker.sequence)
+
+    def _find_last_write(self) -> None:
+        """Make `written` exact. The sample may include a PING or a message that followed the last write."""
+        if self._last_batch is None:
+            return
+        start, before = self._last_batch
+        self._last_batch = None
+        ends = self.list_writes(self._tip.replid, start, self._tip.written, max_bytes=MAX_ROUTINE_SCAN_BYTES)
+        if ends is not None:
+            self._tip = self._tip._replace(written=ends[-1] if ends else before)
+
+    def current(self) -> Segment:
+        """Return the dataset's newest segment."""
+        self._sample()
+        self._find_last_write()
+        return self._tip._replace(end=self._history.offset, marker=self._marker)
+
+    def segments(self) -> list[Segment]:
+        """Return the dataset's ancestry, the oldest segment first."""
+        current = self.current()
+        return [*self._ancestors, current]
+
+    def list_writes(
+        self, replid: str, start: int, end: int, max_bytes: int = MAX_SCAN_BYTES
+    ) -> list[int] | None:
+        """See `ListWrites`. A command must end at `start`."""
+        backlog = self._history.backlog
+        if backlog is None or replid not in self._in_backlog or not backlog.holds(start + 1):
+            return None
+        if not 0 <= end - start <= max_bytes:
+            return None
+        return find_writes(backlog.read_from(start + 1, end - start), start)
+
+    # --- the data files ----------------------------------------------------------------------------
+
+    @property
+    def _is_replicated(self) -> bool:
+        """Whether another copy may exist. The files of a lone server get no ancestry."""
+        return bool(self._ancestors or self._history.offset) or self._history.backlog is not None
+
+    def fields(self) -> dict[bytes, bytes]:
+        """Return the auxiliary fields for a snapshot that is taken now."""
+        if not self._is_replicated:
+            return {}
+        fields = {ANCESTRY: format_segments(self.segments())}
+        if self._last_writes.replid:
+            fields[LAST_WRITES] = format_last_writes(self._last_writes)
+        return fields
+
+    def _announce_tip(self) -> None:
+        """Put the ancestry into the AOF with the next write. Until then, a full disk must not matter."""
+        if self._is_replicated:
+            record = {ANCESTRY: format_segments([*self._ancestors, self._tip])}
+            self._aof.before_next_write = as_commands(record)
+            self._recorded = self._tip
+
+    def tick(self) -> None:
+        """Sample the position, and record it in the AOF if enough has been written."""
+        self._sample()
+        if self._changes == self._recorded_changes or self._tip.written == self._recorded.written:
+            return
+        has_grown = self._history.offset >= self._recorded.end + RECORD_EVERY_BYTES
+        if has_grown or self._context.keyspace.steady_ms >= self._recorded_ms + RECORD_EVERY_MS:
+            self.record()
+
+    def record(self) -> None:
+        """Append the position to the AOF, unless nothing has changed since the last record."""
+        aof = self._aof
+        gates = self._context.gates
+        if not (aof.is_recording and self._is_replicated) or aof.error is not None:
+            return
+        if gates.is_script_suspended or gates.loading:
+            return
+        current = self.current()
+        if aof.before_next_write:
+            aof.before_next_write = b""
+            aof.pending.append(as_commands({ANCESTRY: format_segments(self.segments())}))
+        elif self._changes != self._recorded_changes:
+            aof.pending.append(as_commands({POSITION: format_segments([current])}))
+        self._recorded = current
+        self._recorded_changes = self._changes
+        self._recorded_ms = self._context.keyspace.steady_ms
