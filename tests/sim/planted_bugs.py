@@ -21,6 +21,7 @@ from shoal.cluster.state.markers import Persistence
 from shoal.cluster.state.unsaved import Unsaved
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import reconfiguration, selection
+from shoal.node.replication.ancestry import UNMEASURED
 from shoal.node.replication.history import History
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.disk.boot_note import BootNote
@@ -37,6 +38,7 @@ from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.jobs.pop_returns import PopReturns
 from shoal.node.server.jobs.schedule import NEVER, NOW
 from shoal.node.server.replication.last_copy import LastCopy
+from shoal.node.server.replication.lost_writes import LostWrites
 from shoal.node.server.replication.marker_log import MarkerLog
 from shoal.node.server.state import leaving_keys
 from shoal.node.server.state.write_guard import WriteGuard
@@ -169,6 +171,19 @@ def replace_a_primary_with_an_aof_early(patch: MonkeyPatch) -> None:
 @bug("replaced behind its proxy", fault="proxy_restart", appendonly=False, cluster_fast_failover="auto")
 def serve_without_links(patch: MonkeyPatch) -> None:
     patch.setattr(cluster_state, "_may_seem_exited", _do_nothing)
+
+
+# Reports of lost writes
+
+
+@bug("silently discards", fault="partition")
+def discard_writes_silently(patch: MonkeyPatch) -> None:
+    patch.setattr(LostWrites, "_warn", _do_nothing)
+
+
+@bug("a false alarm", fault="shutdown", appendonly=True)
+def report_a_loss_in_each_full_sync(patch: MonkeyPatch) -> None:
+    patch.setattr(LostWrites, "_compare", lambda *arguments: UNMEASURED)
 
 
 # Open slots

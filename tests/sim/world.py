@@ -40,6 +40,7 @@ from tests.sim.checkers.migrated_keys import MigratedKeysAreReplicated
 from tests.sim.checkers.record_floor import FloorSparesOpenHandoffs
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
+from tests.sim.checkers.reported_losses import LossesAreReported
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.shared_names import SharedNames
 from tests.sim.checkers.views import ViewsAreConsistent
@@ -119,6 +120,7 @@ class World(Cluster):
             self.copies,
             self.jobs,
             OutagesAreExplained(self),
+            LossesAreReported(self),
         ]
         if options.is_small:
             self._checkers += [MajoritiesOverlap(self), VotersForgetNothing(self), VotesFollowTheList(self)]
