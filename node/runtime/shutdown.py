@@ -212,8 +212,10 @@ class ShutdownSequence:
             return
         self._log_replica_lag()
         self._stage = _Stage.AOF
-        if server.obligations.owes_aof:
-            self.log.warning(f"Writing initial AOF{'. Exit anyway' if request.force else ' before exiting'}.")
+        if server.obligations.owes_aof and request.force:
+            self.log.warning("Writing initial AOF. Exit anyway.")
+        elif server.obligations.owes_aof:
+            self.log.notice("Writing the initial AOF before exiting.")
 
     def _await_aof(self, request: Shutdown) -> None:
         if self.server.obligations.owes_aof and not request.force:
