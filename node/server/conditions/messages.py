@@ -107,7 +107,7 @@ def cluster_down(server: ServerParts, cluster: ClusterMode) -> str:
 def no_contact(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a restarted node that has not heard from a quorum yet.
 
-    For one node timeout after a restart, the cluster state may be ok although no other node answers.
+    For one node timeout after a restart, a node without slots may see the cluster up although none answers.
     """
     view = cluster.view
     is_unheard = view.state_ok and not view.has_heard_from_majority()

@@ -60,7 +60,7 @@ class Transcript:
                 return "# " + re.sub(r"(\w{40})( \(\))?", lambda match: self.names[match[1]], text)
             case fx.FollowPrimary(node):
                 return f"FollowPrimary({self.names[node]})"
-        return repr(effect).removesuffix("()")
+        return repr(effect).removesuffix("()").replace(", fsync_in_background=False", "")
 
     def format_message(self, message: Message) -> str:
         match message:

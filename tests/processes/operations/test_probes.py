@@ -49,19 +49,27 @@ def test_a_node_is_ready_only_while_it_serves(tmp_path: Path) -> None:
         node.kill()
 
 
-def test_a_cluster_node_is_not_ready_until_it_has_found_the_others(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("has_slots", "obstacle"),
+    [(True, "the cluster is down"), (False, "no contact with the majority of the primaries yet")],
+)
+def test_a_cluster_node_is_not_ready_until_it_has_found_the_others(tmp_path: Path, has_slots, obstacle):
     port, options = free_port(), ("--cluster-enabled", "yes", "--cluster-node-timeout", "3600000")
     with (
         running_node(tmp_path / "a", *options, "--metrics-port", str(port)) as node,
         running_node(tmp_path / "b", *options) as other,
     ):
         wait_for(port, "the cluster is down")
-        form_cluster([node, other], 2)
+        if has_slots:
+            form_cluster([node, other], 2)
+        else:
+            other.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+            other.ask("CLUSTER", "MEET", "127.0.0.1", node.port)
         wait_for(port, "ok")
         other.stop()
         node.stop()
         node.start()
-        wait_for(port, "no contact with the majority of the primaries yet")
+        wait_for(port, obstacle)
         other.start()
         wait_for(port, "ok")
 

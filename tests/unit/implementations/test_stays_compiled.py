@@ -405,9 +405,10 @@ def test_the_commands_of_a_script_that_python_has_started():
 def test_a_transaction_goes_on_after_a_write_that_goes_only_to_the_replicas():
     pair = linked_pair()
     pair.primary.aof.record(AofMode.ON, recording=True)
+    ancestry = pair.primary.aof.before_next_write
     client = Client(pair.primary, "127.0.0.1:50000")
     assert run(client, "MULTI; INCR n; PUBLISH c m; INCR n; EXEC")[1] == ["PUBLISH"]
-    assert pair.primary.aof.take() == encoded("SELECT 0; MULTI; INCR n; INCR n; EXEC")
+    assert pair.primary.aof.take() == ancestry + encoded("SELECT 0; MULTI; INCR n; INCR n; EXEC")
 
 
 def test_a_push_that_wakes_a_client_and_a_write_that_aborts_a_transaction():
