@@ -20,6 +20,7 @@ _IMPOSSIBLE: set[Pair] = {
     ("reshard_like_redis_cli", "keys_in_flight"),
     ("reshard_like_redis_cli", "slot_with_two_owners"),
     ("reshard_like_redis_cli", "stopped_primary"),
+    ("reshard_like_redis_cli", "joining_node"),
 }
 PAIRS = [pair for pair in product(OPERATIONS, PENDING) if pair not in _IMPOSSIBLE]
 Random(0).shuffle(PAIRS)

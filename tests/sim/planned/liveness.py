@@ -5,7 +5,7 @@ that had its whole replication stream then. The majority is one of the primaries
 
 - With `cluster-require-full-coverage`, that must hold for all shards.
 - In durable mode, the shard also needs a replica, and all its nodes must run.
-- A slot that is moving need not be served, and a replica that is half removed need not take over.
+- A slot that is moving need not be served, and a replica that is half removed does not count.
 """
 
 from __future__ import annotations
@@ -83,7 +83,8 @@ class Liveness:
     def _has_newest_copy(self, owner: Node) -> bool:
         cluster = self._cluster
         if cluster.options.is_durable:
-            return bool(cluster.replicas_of(owner)) and all(node.is_alive for node in cluster.shard_of(owner))
+            has_replica = not all(map(cluster.is_half_removed, cluster.replicas_of(owner)))
+            return has_replica and all(node.is_alive for node in cluster.shard_of(owner))
         if owner.is_alive:
             return True
         return any(

@@ -198,7 +198,9 @@ class Operator:
         self._add()
 
     def add_replica(self, nodes: Nodes) -> None:
-        primary = self._choose([node for node in nodes if node in self._cluster.primaries])
+        """The primary may be stopped."""
+        members = [node for node in nodes if node not in self._cluster.removed and len(node.view.nodes) > 1]
+        primary = self._choose([node for node in members if node.view.myself.is_primary])
         self._add("--primary-id", primary.id)
 
     def _add(self, *arguments: str) -> None:
@@ -268,17 +270,18 @@ class Operator:
         self._shoal("fix", "--yes")
 
     def _choose_move(self, nodes: Nodes) -> tuple[Node, Node, list[int]]:
-        """Choose a source and a target, of which one is among the nodes, and one slot or all."""
+        """Choose a source and a target, if possible with one among the nodes, and one slot or all."""
         cluster = self._cluster
         routes = [
             (source, target)
             for source in cluster.primaries
             for target in cluster.primaries
-            if source is not target and cluster.busy_slots_of(source) and (source in nodes or target in nodes)
+            if source is not target and cluster.busy_slots_of(source)
         ]
-        if not routes:
+        near = [(source, target) for source, target in routes if source in nodes or target in nodes]
+        if not near and (not routes or len(nodes) == 1):  # the caller tries one node before its neighbors
             raise NotApplicable
-        source, target = self._rng.choice(routes)
+        source, target = self._rng.choice(near or routes)
         slots = [self._rng.choice(cluster.busy_slots_of(source))]
         if self._rng.random() < 0.25:
             is_small = source.view.myself.slot_count <= MAX_SLOTS_TO_DRAIN

@@ -183,7 +183,7 @@ def given_slots(cluster: PlannedCluster, node: Node) -> object:
 def joining_node(cluster: PlannedCluster, node: Node) -> object:
     """A member knows a new node that some running primary does not know yet."""
     new = cluster.nodes[-1]
-    if new is node or new in cluster.removed or new.id not in node.view.nodes:
+    if new is node or new in cluster.leaving or new.id not in node.view.nodes:
         return False
     return any(new.id not in each.view.nodes for each in cluster.primaries)
 

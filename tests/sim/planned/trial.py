@@ -33,7 +33,8 @@ from tests.sim.shortcuts import shortcuts
 
 EPISODES = 6
 ASSIGNED_PAIRS = 3
-ATTEMPTS = 2
+ATTEMPTS = 4
+"""For an assigned pair. Some states last only a round trip, and some need a certain shape of the cluster."""
 STOPS = ("stop_primary", "stop_replica", "restart_primary", "restart_replica", "restart_cluster")
 RISKY_PAIRS = [pair for pair in PAIRS if pair[0] in (*STOPS, "fail_over") and pair[0] != "stop_replica"]
 """The operations that change which copy leads. The episodes without an assigned pair draw from these."""
@@ -164,11 +165,11 @@ class Trial:
         yield from Ending(self.cluster, self._operator, self._terminal, self._workload).run()
 
     def _run_episode(self, pair: Pair) -> Steps:
-        nodes = yield from self._aim(*pair)
-        for _ in range(ATTEMPTS - 1):
-            if not nodes:
+        nodes = yield from self._aim(*pair, is_delayed=self._rng.random() < 0.4)
+        for _ in range(ATTEMPTS - 1 if pair in self._pairs else 0):
+            if not self.cluster.counts[pair]:
                 yield from self._recover()
-                nodes = yield from self._aim(*pair)
+                nodes = yield from self._aim(*pair, is_delayed=False)
         for _ in range(self._rng.choice([0, 0, 1, 2, 3, 4]) if nodes else 0):
             yield self._wait_for_a_step(nodes) if self._rng.random() < 0.5 else self._operator.draw_pause_ms()
             self._begin(self._rng.choice(FOLLOW_UPS), nodes)
@@ -189,17 +190,17 @@ class Trial:
 
         return _Wait(Pending(is_reached, causes=()), self._operator.draw_pause_ms() + self._options.tick_ms)
 
-    def _aim(self, operation: str, name: str) -> Steps:
+    def _aim(self, operation: str, name: str, *, is_delayed: bool) -> Steps:
         """Begin the operation while that work is pending. Returns the nodes concerned, or none."""
         cluster = self.cluster
         state = PENDING[name]
-        if operation == "start" and len(cluster.alive) == len(cluster.nodes):
+        if operation == "start" and all(node.is_alive for node in cluster.members):
             self._begin("stop_replica", cluster.members)
             yield from self._wait_until(lambda: not self._operator.is_busy, self._options.tick_ms)
         node = yield from self._bring_about(state)
         if node is None:
             return []
-        if self._rng.random() < 0.4:
+        if is_delayed:
             yield self._rng.randint(1, 4 * self._options.max_delay_ms)
         nodes = cluster.neighbors_of(node)
         is_begun = self._rng.random() < 0.5 and self._begin(operation, [node], around=nodes)
@@ -211,7 +212,8 @@ class Trial:
         owners = [node for node in cluster.primaries if cluster.busy_slots_of(node)]
         if not owners:
             return None
-        owner = self._rng.choice([node for node in owners if cluster.replicas_of(node)] or owners)
+        replicated = [node for node in owners if any(each.is_alive for each in cluster.replicas_of(node))]
+        owner = self._rng.choice(replicated or owners)
         shard = cluster.shard_of(owner)
         for at, operation in enumerate(self._rng.choice(state.causes)):
             if at:
