@@ -120,13 +120,18 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
 
 
 async def _check_owes_nothing(cluster: Cluster, node: LiveNode | Unreachable) -> None:
-    """Raise CliError if a node without slots may have data that no other running node has."""
+    """Raise CliError if a node without slots may have data that no other running node has.
+
+    An unreachable replica may go. It keeps its files, and its primary may be waiting for that decision.
+    """
     if _has_open_slots(cluster.view, node.entry.id):
         raise CliError(
             f"Node {node.address} takes part in an unfinished reshard, and may have some of its keys. "
             f"Make sure that it runs, run `shoal fix`, and try again. {_FORCE_ADVICE}"
         )
-    if not node.entry.is_primary and (problem := await _why_primary_may_lack_data(cluster, node)):
+    if isinstance(node, Unreachable) or node.entry.is_primary:
+        return
+    if problem := await _why_primary_may_lack_data(cluster, node):
         raise CliError(
             f"Node {node.address} may have the newest or only copy of its shard, because {problem}. "
             f"Try again when that shard has a working primary. {_FORCE_ADVICE}"
@@ -141,7 +146,7 @@ def _has_open_slots(view: Topology, node_id: str) -> bool:
     )
 
 
-async def _why_primary_may_lack_data(cluster: Cluster, replica: LiveNode | Unreachable) -> str:
+async def _why_primary_may_lack_data(cluster: Cluster, replica: LiveNode) -> str:
     """Return why a replica's primary may not have all of its data, or an empty string."""
     view = cluster.view
     primary_id = replica.entry.primary_id or ""
@@ -149,8 +154,8 @@ async def _why_primary_may_lack_data(cluster: Cluster, replica: LiveNode | Unrea
         conditions = reported_conditions((await read_states(cluster)).get(primary_id, {}))
         return "its primary has yet to recover" if _RECOVERING & conditions.keys() else ""
     has_slots = any(primary_id in dict(each.slot_owners()) for each in view.nodes)
-    has_keys = isinstance(replica, LiveNode) and replica.may_have_keys
-    return "its primary does not answer" if has_slots or has_keys or _has_open_slots(view, primary_id) else ""
+    has_data = has_slots or replica.may_have_keys or _has_open_slots(view, primary_id)
+    return "its primary does not answer" if has_data else ""
 
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:

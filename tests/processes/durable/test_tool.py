@@ -103,6 +103,5 @@ def test_check_and_why_explain_a_shard_that_waits(tmp_path):
         text = expect(["durable-waiting", "node-down"], "cluster", primary.address)
         assert f"there is no answer from {replica.address}" in text
         assert check() == (1, ["durable-waiting", "durable-no-spare"])
-        assert "newest or only copy" in shoal("del-node", primary.address, replica_id).err
-        succeeds("del-node", primary.address, replica_id, "--force")
+        succeeds("del-node", primary.address, replica_id)
         expect(["durable-no-replicas"], "cluster", primary.address)

@@ -23,23 +23,27 @@ def assert_needs_force(cluster, node, reason):
     assert node.id not in seed.view.nodes
 
 
-@pytest.mark.parametrize("is_running", [True, False])
-def test_the_replica_of_a_primary_that_is_down_stays(is_running):
+def test_the_replica_of_a_primary_that_is_down_stays():
     cluster, primary, replica = with_key(cluster_replica_no_failover=True)
-    if not is_running:
-        replica.kill()
     primary.kill()
     cluster.run(3000)
     assert_needs_force(cluster, replica, "its primary does not answer")
 
 
 def test_the_replica_of_a_primary_that_has_lost_its_data_stays():
-    cluster, primary, replica = with_key(cluster_node_timeout=15_000)
-    replica.kill()
+    cluster, primary, replica = with_key(cluster_replica_no_failover=True, cluster_node_timeout=15_000)
     primary.kill()
     primary.start()
     cluster.run(100)
     assert_needs_force(cluster, replica, "its primary has yet to recover")
+
+
+def test_a_replica_that_is_gone_for_good_needs_no_force():
+    cluster, primary, replica = with_key()
+    replica.kill()
+    primary.kill()
+    cluster.run(3000)
+    assert run_tool(cluster, "del-node", replica.id, first=cluster.shards[-1][0])[0] == 0
 
 
 @pytest.mark.parametrize("is_running", [True, False])
