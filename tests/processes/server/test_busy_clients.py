@@ -40,9 +40,12 @@ def test_writes_to_two_databases_reach_the_aof_and_a_replica(tmp_path: Path) -> 
             size, before = file.stat().st_size, size
             assert size >= before + len(INCR), "a reply has overtaken its write"
         assert call(first, b"WAIT 1 0\r\n") == call(second, b"WAIT 1 0\r\n") == 1
-        digest, persistence = node.ask("DEBUG", "DIGEST"), node.info("persistence")
+        digest = node.ask("DEBUG", "DIGEST")
         assert replica.ask("DEBUG", "DIGEST") == digest
-        assert int(persistence["aof_current_size"]) == int(persistence["aof_base_size"]) + size
+        size = file.stat().st_size  # a record of the position may follow at any time
+        persistence = node.info("persistence")
+        counted = int(persistence["aof_current_size"]) - int(persistence["aof_base_size"])
+        assert size <= counted <= file.stat().st_size
         wait_until(
             lambda: len({each.info("replication")["master_repl_offset"] for each in (node, replica)}) == 1,
             "the offsets agree",

@@ -59,6 +59,8 @@ class PlannedCluster(Cluster):
         return node
 
     def _changed(self, node: Node) -> None:
+        if report := node.server.replication.lost_writes.last_report:
+            self.fail(f"{node} {report.text}")
         for observer in self.after_change:
             observer(node)
 
