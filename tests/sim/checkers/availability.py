@@ -135,6 +135,7 @@ class Copies(Checker):
         has_files = has_snapshot or has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE)
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
+        self._find_outlived()
         if ending is Ending.SHUTDOWN:
             self._record_shutdown(node)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
@@ -147,7 +148,6 @@ class Copies(Checker):
 
     def _record_shutdown(self, node: Node) -> None:
         """A replica cannot tell a running primary from one that has just lost power."""
-        self._find_outlived()
         primary = node.view.myself.primary
         if primary is not None and node.view.has_live_link(primary):
             self._outlived.add(node)
