@@ -96,7 +96,8 @@ class Ticker:
     def _sweep(self, interval_ms: int) -> None:
         """Run the periodic rules that examine every node. The next sweep follows after `interval_ms`."""
         context = self._context
-        clean_stops.record_missed_offsets(context)  # first, so that an absence spans two sweeps
+        clean_stops.record_missed_offsets(context)
+        clean_stops.save_offset_after_sync(context)
         data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
         self._last_sweep_ms = context.now_ms
         context.record_changes()

@@ -335,7 +335,9 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
     election.requested_ms = election.requested_ms or context.now_ms
     election.epoch = epoch
-    election.votes[epoch] = context.own_vote | old_files.vote_of(context, primary)
+    is_checked = not is_forced and copy_status.kind_of_election(context) is Takeover.ELECTION
+    checks = clean_stops.checks_to_request(context) if is_checked else MessageFlag.NONE
+    election.votes[epoch] = clean_stops.own_vote(context, checks) | old_files.vote_of(context, primary)
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
     context.record_own(Kind.ELECTION, f"asked for votes to replace {primary.id} in epoch {epoch}")
@@ -344,11 +346,9 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
         context.broadcast(Fail(context.header(), primary.id))
     election.needs_check = not is_forced and copy_status.needs_check(context)
-    flags = MessageFlag.FORCE_ACK if is_forced else MessageFlag.NONE
+    flags = MessageFlag.FORCE_ACK if is_forced else checks
     if not election.needs_check:
         flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves
-    if not is_forced and copy_status.kind_of_election(context) is Takeover.ELECTION:
-        flags |= clean_stops.checks_to_request(context)
     context.broadcast(FailoverAuthRequest(context.header(flags)))
 
 

@@ -6,12 +6,15 @@ The rule:
 - A primary that stops with its dataset in its files announces its *final offset*. All nodes save it until
   they hear from that primary again. Meanwhile no replica that is behind it may be elected.
 - A replica that stops while its primary runs has *left early*. No voter may have heard of the writes that
-  followed, so it gets votes only from those that know the final offset.
+  followed, so it gets votes only from those that know the final offset, and none from itself.
 - A voter that hears from a primary while one of its replicas is absent saves the primary's offset as that
   replica's *missed offset*. Without a final offset, a restarted replica must be beyond it. This covers one
   that saw its primary stop, but missed its next run: a primary serves only after a majority has heard it.
+- A node that becomes a voter was no part of such a majority. So it assumes the worst of each primary that it
+  has not heard since its own start.
 - Offsets must be comparable across these restarts, and an AOF has none. So nodes.conf records the offset of
-  a clean stop, and the node continues from there.
+  a clean stop, and the node continues from there. If it is replaced before it serves, it reports no more
+  than that offset: what it has written by itself since, such as expiries, makes its copy no newer.
 Why it ends: the primary returns, or an operator gives up its writes with CLUSTER FAILOVER FORCE. A primary
 that returns with other data or none is treated as after a crash.
 
@@ -21,14 +24,16 @@ Durable mode knows exactly who has which write, and needs none of this.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Header, MessageFlag
-from shoal.cluster.health import data_age
 from shoal.cluster.state.context import Context
+from shoal.cluster.state.markers import MAX_DIGITS
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.stop_records import CleanStop, Restart
 
 BEHIND = "its master has stopped with writes that it lacks"
 LEFT_EARLY = "it stopped before its master, which may have taken more writes"
 MISSED = "its master went on without it, and it has not synced since its restart"
+UNKNOWN_OFFSET = 10**MAX_DIGITS - 1
+"""A missed offset that no replica is beyond."""
 
 
 # This node's own stop and start
@@ -39,7 +44,7 @@ def stop(context: Context) -> None:
     if context.is_durable:
         return
     view = context.view
-    for replica, primary in _absent_replicas(context):
+    for replica, primary in _absent_replicas(context, at_stop=True):
         if view.has_live_link(primary):
             replica.missed_offset = primary.replication_offset
     view.has_left_early |= _has_running_primary(context)
@@ -62,23 +67,51 @@ def start(context: Context) -> None:
     The server has removed the record already if the data files do not match it.
     """
     view = context.view
+    context.startup.was_voter = view.votes(context.myself)
     if context.myself.owns_slots:
-        is_clean = view.clean_stop is not None and not context.is_durable
-        context.startup.restart = Restart.CLEAN if is_clean else Restart.UNCLEAN
+        context.startup.restart = Restart.UNCLEAN
+        if view.clean_stop is not None and not context.is_durable:
+            context.startup.restart = Restart.CLEAN
+            view.resumed_offset = view.resumed_offset or view.clean_stop.offset
     if view.clean_stop is not None:
         view.clean_stop = None
         context.persist()
 
 
 def advance(context: Context) -> None:
-    """Forget how this primary has started once it serves, or is replaced. Runs after every event."""
-    if context.view.state_ok or context.myself.is_replica:
+    """Follow the changes of this node's role. Runs after every event."""
+    view = context.view
+    me = context.myself
+    if view.state_ok or me.is_replica:
         context.startup.restart = None
+    if view.resumed_offset and view.state_ok and me.is_primary:
+        view.resumed_offset = 0
+        context.persist()
+    if context.topology_changed and view.votes(me) != context.startup.was_voter:
+        context.startup.was_voter = view.votes(me)
+        if context.startup.was_voter and not context.is_durable:
+            _doubt_unheard_primaries(context)
+
+
+def _doubt_unheard_primaries(context: Context) -> None:
+    """On a new voter: assume that each primary which it has not heard has run again without its replicas."""
+    for primary in context.view.others():
+        if primary.owns_slots and not primary.data_received_ms:
+            primary.final_offset = None
+            for replica in primary.replicas:
+                if not replica.is_myself:
+                    replica.missed_offset = UNKNOWN_OFFSET
+            context.persist(fsync=True)
 
 
 def record_sync(context: Context) -> None:
     """Note that this replica follows its primary's stream again."""
     context.startup.has_synced = True
+    if not context.primary_link_up:
+        context.startup.sync_offset = max(context.offset, context.myself.shard_primary.replication_offset)
+    if context.view.resumed_offset:
+        context.view.resumed_offset = 0
+        context.persist()
     _forget_own_absence(context)
 
 
@@ -86,6 +119,18 @@ def _forget_own_absence(context: Context) -> None:
     if context.view.has_left_early or context.myself.missed_offset is not None:
         context.view.has_left_early = False
         context.myself.missed_offset = None
+        context.persist()
+
+
+def save_offset_after_sync(context: Context) -> None:
+    """Save nodes.conf once this replica is beyond the offset of its latest sync. Runs periodically.
+
+    A voter that was down at that time still has a missed offset. After a crash, only nodes.conf can show it
+    that our AOF is beyond that.
+    """
+    sync_offset = context.startup.sync_offset
+    if sync_offset is not None and (context.view.recent_offset or 0) > sync_offset:
+        context.startup.sync_offset = None
         context.persist()
 
 
@@ -120,31 +165,38 @@ def record_missed_offsets(context: Context) -> None:
     if context.is_durable:
         return
     for node in context.view.others():
-        if node.missed_offset is not None and (node.is_primary or not _is_absent(context, node)):
+        if node.is_replica and _is_absent(node):
+            node.absent_since_ms = node.absent_since_ms or context.now_ms
+            continue
+        node.absent_since_ms = 0
+        if node.missed_offset is not None and not node.is_failing:
             node.missed_offset = None
             context.persist()
     for replica, primary in _absent_replicas(context):
-        if replica.missed_ms and primary.data_received_ms > context.now_ms - replica.missed_ms:
+        if primary.data_received_ms > replica.absent_since_ms:
             if replica.missed_offset is None:
                 context.persist()
             replica.missed_offset = primary.replication_offset
 
 
-def _absent_replicas(context: Context) -> list[tuple[Node, Node]]:
+def _absent_replicas(context: Context, *, at_stop: bool = False) -> list[tuple[Node, Node]]:
     """Return each absent replica with its shard's owner, unless that has stopped.
 
-    The owner need not be the replica's primary, because an absent replica misses failovers.
+    The owner need not be the replica's primary, because an absent replica misses failovers. At our stop, a
+    closed link counts too, since we will not see what becomes of it.
     """
     view = context.view
-    absent = [node for node in view.others() if node.primary is not None and _is_absent(context, node)]
+    replicas = (node for node in view.others() if node.primary is not None)
+    absent = [node for node in replicas if _is_absent(node) or (at_stop and not view.has_live_link(node))]
     if not absent:
         return []
     owners = {node.shard_id: node for node in view.others() if node.owns_slots and node.final_offset is None}
     return [(node, owners[node.shard_id]) for node in absent if node.shard_id in owners]
 
 
-def _is_absent(context: Context, replica: Node) -> bool:
-    return not (data_age.is_in_sync(context, replica) and context.view.has_live_link(replica))
+def _is_absent(replica: Node) -> bool:
+    """Whether a replica is down or out of sync. One that only we cannot reach may be neither."""
+    return not replica.reports_sync or replica.fail or bool(replica.refused_ms)
 
 
 # Elections
@@ -159,6 +211,11 @@ def is_behind(context: Context) -> bool:
         return True
     primary = context.myself.primary
     return primary is not None and primary.final_offset not in (None, context.reported_offset)
+
+
+def own_vote(context: Context, checks: MessageFlag) -> set[str]:
+    """Return our vote for our own request with these flags. If we left early, we know no final offset."""
+    return set() if MessageFlag.LEFT_EARLY in checks else context.own_vote
 
 
 def checks_to_request(context: Context) -> MessageFlag:

@@ -260,7 +260,7 @@ class Context:
         if not self.offset and self.has_shard_data and self.primary_last_seen_ms is None:
             # After a crash, an AOF brings back keys, but no offset.
             return 0 if self.dataset.is_empty() else self.view.recent_offset or 1
-        return self.offset
+        return min(self.offset, self.view.resumed_offset or self.offset)
 
     # Steps
 

@@ -151,6 +151,8 @@ class Node:
     """When it announced that offset."""
     has_resumed: bool = False
     """Whether its last header said that it has restarted from such a stop."""
+    absent_since_ms: int = 0
+    """Since when we have known this replica to be down or out of sync, or 0."""
     missed_offset: int | None = None
     """The latest offset that its shard's primary has announced during this replica's absence."""
 

@@ -39,6 +39,10 @@ class Startup:
     """How this primary has started, until it first serves."""
     has_synced: bool = False
     """Whether this node has been in sync with any primary."""
+    sync_offset: int | None = None
+    """The offset of its latest sync, until nodes.conf has a greater one."""
+    was_voter: bool = False
+    """Whether it was a voter after the last change of the topology."""
 
 
 def parse_clean_stop(text: str) -> CleanStop:

@@ -87,6 +87,8 @@ class Variables:
     """Whether those files are a snapshot, as opposed to an AOF."""
     clean_stop: CleanStop | None = variable("cleanStop", None, parse_clean_stop)
     """Set from a stop with current data files until the next start (see clean_stops.py)."""
+    resumed_offset: int = variable("resumedOffset", 0, parse_number)
+    """The offset of the clean stop from which this primary has restarted, until it serves or syncs."""
     has_left_early: bool = flag("leftEarly")
     """Whether this replica has stopped while its primary was running, and has not synced since."""
     retired: frozenset[str] = ids("durableRetired")

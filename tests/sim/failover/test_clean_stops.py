@@ -185,6 +185,87 @@ def test_a_returning_primary_is_not_deposed_by_a_failure_flag_from_before_its_re
     assert not voters[0].view.nodes[primary.id].fail
 
 
+def test_a_replica_that_stops_before_it_notices_the_power_failure_of_its_primary_waits():
+    cluster, primary, replica, _ = start(EVERYSEC)
+    cluster.run(2000)
+    primary.kill(loses_power=True)
+    shut_down(cluster, replica)
+    replica.start()
+    check_waits_for(cluster, primary, "old")
+
+
+def test_a_replica_that_only_a_voter_had_lost_takes_over_after_a_power_failure():
+    cluster, primary, replica, voters = start(EVERYSEC)
+    cluster.network.cut([replica.host], [voters[0].host])
+    cluster.run(3000)
+    for node in (primary, replica):
+        node.kill(loses_power=True)
+    cluster.network.heal()
+    replica.start()
+    assert first_read(cluster) == "old"
+
+
+def test_a_voter_that_missed_the_return_of_a_replica_elects_it_after_a_power_failure():
+    cluster, primary, replica, voters = start(EVERYSEC, cluster_require_full_coverage=False)
+    shut_down(cluster, replica)
+    cluster.run(1500)
+    shut_down(cluster, voters[0])
+    replica.start()
+    cluster.run(3000)
+    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.run(2500)
+    for node in (primary, replica):
+        node.kill(loses_power=True)
+    start_nodes(voters[0], replica)
+    assert first_read(cluster) == "new"
+
+
+# --- voters that have missed a run of the primary ------------------------------------------------------
+
+
+def stop_before_a_failover(cluster, primary, *replicas):
+    """Stop the replicas as soon as they know the final offset."""
+    primary.terminate()
+    known = [node.view.nodes[primary.id] for node in replicas]
+    cluster.run_until(lambda: all(each.final_offset for each in known), "they have heard", every_ms=1)
+    shut_down(cluster, *replicas)
+    assert not any(node.server.is_primary for node in replicas)
+
+
+def test_a_replica_that_left_early_does_not_win_by_its_own_vote():
+    cluster = Cluster(1, (2,), cluster_replicas_vote=True, repl_diskless_sync_delay=5, **EVERYSEC)
+    primary, first, second = cluster.nodes
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 2, 0)]) == ["OK", 2]
+    cluster.run(500)
+    stop_before_a_failover(cluster, primary, first, second)
+    start_nodes(primary, first)
+    first_read(cluster)
+    cluster.ask(primary, "SET", KEY, "new")
+    stop_in_turn(cluster, first, primary)
+    start_nodes(first, second)
+    check_waits_for(cluster, primary, "new")
+
+
+@any_files
+def test_voters_that_were_stopped_replicas_elect_no_restarted_replica(files):
+    cluster = Cluster(1, (1, 1, 1), **files)
+    (primary, replica), (_, second), (_, third) = cluster.shards
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
+    stop_in_turn(cluster, second, third)
+    stop_before_a_failover(cluster, primary, replica)
+    primary.start()
+    first_read(cluster)
+    cluster.ask(primary, "SET", KEY, "new")
+    shut_down(cluster, primary)
+    for node in (second, third):
+        node.start()
+        cluster.run(2000)
+        cluster.ask(node, "CLUSTER", "FAILOVER")
+        cluster.run_until(lambda node=node: node.server.is_primary, "it has taken over")
+    replica.start()
+    check_waits_for(cluster, primary, "new")
+
+
 # --- an empty shard ------------------------------------------------------------------------------------
 
 
@@ -248,4 +329,20 @@ def test_a_primary_whose_keys_expired_during_its_stop_does_not_yield_to_an_older
     shut_down(cluster, primary)
     cluster.run(3000)
     start_nodes(primary, replica)
+    assert first_read(cluster) is None
+
+
+@any_files
+def test_the_expiries_of_a_replaced_primary_do_not_make_its_copy_look_newer(files):
+    cluster, former, successor, _ = start(files, shutdown_timeout=1)
+    cluster.ask_all(former, [("SET", f"{{b}}{number}", "x", "PX", 8000) for number in range(20)])
+    shut_down(cluster, former)
+    cluster.run_until(lambda: successor.server.is_primary and successor.view.state_ok, "a failover")
+    cluster.ask(successor, "FLUSHALL")
+    cluster.ask(successor, "CONFIG", "SET", "repl-diskless-sync-delay", 5)
+    cluster.run(9000)
+    former.start()
+    cluster.run(500)
+    stop_in_turn(cluster, former, successor)
+    start_nodes(successor, former)
     assert first_read(cluster) is None
