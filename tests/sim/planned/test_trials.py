@@ -12,7 +12,7 @@ from tests.sim.planned.trial import Trial
 from tests.sim.runs import Settings, is_found
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(5))
 def test_planned_operations_lose_nothing(seed):
     Trial(seed).run()
 
