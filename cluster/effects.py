@@ -15,6 +15,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.messages import Message
+    from shoal.cluster.state.drain_records import Drain
 
 RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
 """The error with which such a node refuses to change or list its slots."""
@@ -84,6 +85,13 @@ class TryLogin:
 @dataclass(frozen=True, slots=True)
 class ResetDataset:
     """Delete every key of this node. Unlike other effects, this precedes the save of its step."""
+
+
+@dataclass(frozen=True, slots=True)
+class PrepareDiscard:
+    """Save the keys aside and report their loss, so that `Dataset.may_discard` holds. Repeated until then."""
+
+    drain: Drain
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +196,7 @@ Effect = (
     | FollowPrimary
     | TryLogin
     | ResetDataset
+    | PrepareDiscard
     | ExportSlots
     | LeaveCluster
     | ReplicateOpenSlots

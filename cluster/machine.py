@@ -400,7 +400,7 @@ class ClusterMachine:
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:
-            own_role.follow_grandparent(context)
+            drained_shards.follow_grandparent(context)
             election.advance(context)
         if context.durable_state is not None:
             terms.advance(context, context.durable_state)
@@ -453,6 +453,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     match event:
         case LinkConnected(link):
             desired_states.on_connected(context, link)
+            drained_shards.on_connected(context, link)
             pings.on_connected(context, link)
             drained_shards.spread(context)
         case LinkClosed():

@@ -170,6 +170,7 @@ def _on_ping(
             return
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
+        drained_shards.send_ahead(context, sender, link)
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         link.pongs += 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.drain_records import Drain
 from shoal.support.lazy_dataclasses import dataclass
 
 DEFAULT_PRIORITY = 100
@@ -147,4 +148,12 @@ class Dataset(Protocol):
 
     def has_definitions(self) -> bool:
         """Whether this node holds something else that a full sync replaces, such as functions."""
+        ...
+
+    def ancestry(self) -> str:
+        """The replication IDs and offsets of the writes that this node has, as text."""
+        ...
+
+    def may_discard(self, drain: Drain) -> bool:
+        """Whether the drained primary had all writes of this node, or `PrepareDiscard` has finished."""
         ...

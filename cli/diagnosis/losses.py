@@ -45,7 +45,7 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
 
 
 def discarded_writes(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn of the writes that a full sync has recently discarded. The cluster is healthy by now."""
+    """Warn of the writes that a node has recently discarded. The cluster is healthy by now."""
     for member, report in poll.live.items():
         latest = report.fields.get("discarded_writes")
         seconds = report.number("discarded_writes_seconds_ago")
@@ -55,7 +55,7 @@ def discarded_writes(poll: ClusterPoll) -> Iterator[Finding]:
         texts = [note.text for note in events if {Tag.DISCARDS, Tag.MAY_DISCARD}.intersection(note.tags)]
         yield Finding(
             "discarded-writes",
-            f"{member} has reported a loss of writes in a full sync, {seconds:.0f} seconds ago.",
+            f"{member} has reported a loss of writes, {seconds:.0f} seconds ago.",
             texts or [f"It {latest}"],
             "Check what clients wrote just before the failure. WAIT or durable mode protects such writes.",
             [member.id],

@@ -9,6 +9,9 @@ The rule:
 - Every node saves and spreads the record while it knows a node of that shard whose copy may be older.
 - A node that has kept the keys of its last slots deletes them once it has a record about its own copy.
   It does not if an operator has since begun to move slots to it, because some keys would then be current.
+- The drained primary may have lacked some of our writes, after a crash or the loss of its files. Unless the
+  ancestry in the record rules that out, the server first saves the keys aside and reports them.
+  A replica also waits for that before it follows its drained primary to another shard.
 Why it ends: that node leaves the shard, or syncs with its primary. Then all nodes drop the record.
 """
 
@@ -17,22 +20,26 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster import exchange
-from shoal.cluster.effects import Level, ResetDataset
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.effects import Level, PrepareDiscard, ResetDataset
 from shoal.cluster.slot_owners import handoffs, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.drain_records import MODULE_ID, Drain, Drains, parse_drains
+from shoal.cluster.state.drain_records import ANCESTRY_SYNTAX, MODULE_ID, Drain, Drains, parse_drains
 from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.node import Node
+from shoal.cluster.state.node import Link, Node
 
 # The record
 
 
 def record_own_drain(context: Context) -> None:
     """Tell the cluster that this primary has given away all its slots with their keys."""
-    _merge(context, [Drain(context.myself.shard_id, context.myself.config_epoch)])
+    ancestry = context.dataset.ancestry()
+    if not ANCESTRY_SYNTAX.fullmatch(ancestry):
+        ancestry = ""  # a replication ID from a foreign file must not make nodes.conf unreadable
+    _merge(context, [Drain(context.myself.shard_id, context.myself.config_epoch, ancestry)])
 
 
 def receive(context: Context, payload: bytes) -> None:
@@ -48,6 +55,21 @@ def spread(context: Context) -> None:
     """Drop the records that no node needs, and send the others. Runs periodically, and for each new link."""
     if context.view.drains:
         _merge(context, ())
+
+
+def on_connected(context: Context, link_id: int) -> None:
+    """Send the records ahead of the first PING on a new outbound link."""
+    link = context.view.links.get(link_id)
+    if link is not None and link.node is not None:
+        link.connected = True
+        send_ahead(context, link.node, link)
+
+
+def send_ahead(context: Context, node: Node | None, link: Link) -> None:
+    """Send the records before a PING or PONG that would make a returning replica leave its shard."""
+    view = context.view
+    if node is not None and any(_may_have_older_copy(context, node, drain) for drain in view.drains):
+        context.send(link, Module(context.header(), MODULE_ID, exchange.REPORT, view.drains.encode()))
 
 
 def _merge(context: Context, drains: Iterable[Drain]) -> None:
@@ -74,7 +96,9 @@ def _may_have_older_copy(context: Context, node: Node, drain: Drain) -> bool:
     if node.is_primary:
         return node.config_epoch < drain.config_epoch
     if node.is_myself:
-        return not context.primary_link_up and node.shard_primary.config_epoch <= drain.config_epoch
+        primary = node.shard_primary  # once it is a replica, it announces the epoch of its own primary
+        is_newer = primary.is_primary and primary.config_epoch > drain.config_epoch
+        return not (context.primary_link_up or is_newer)
     return not (node.reports_sync and node.is_working)
 
 
@@ -97,11 +121,15 @@ def discard_if_outdated(context: SlotContext) -> None:
         return
     if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
         return
-    if not any(_may_have_older_copy(context, me, drain) for drain in view.drains):
+    drain = _missed_drain(context)
+    if drain is None:
         return
     heir = _owner_of_our_keys(context) if own_role.may_change_shard(context) else None
     if me.is_replica and heir is None:
         return  # no repair takes keys from a replica
+    if not context.dataset.may_discard(drain):
+        context.emit(PrepareDiscard(drain))
+        return
     context.log(Level.NOTICE, "This node's shard was drained in its absence. Deleting its outdated keys.")
     context.record_own(Kind.ROLE, "deletes its outdated keys, because its shard was drained in its absence")
     set_keeps_lost_keys(context, keeps=False)
@@ -111,6 +139,23 @@ def discard_if_outdated(context: SlotContext) -> None:
     context.changed(announce=True)
     if heir is not None:
         own_role.follow_new_owner(context, heir)
+
+
+def follow_grandparent(context: SlotContext) -> None:
+    """Follow our primary's primary. If a drain has led there, the full sync deletes our keys, so prepare."""
+    leader = context.myself.shard_primary.primary
+    has_left = leader is not None and not leader.is_in_shard_of(context.myself)
+    drain = _missed_drain(context) if has_left and not context.dataset.is_empty() else None
+    if drain is None or context.dataset.may_discard(drain):
+        own_role.follow_grandparent(context)
+    else:
+        context.emit(PrepareDiscard(drain))
+
+
+def _missed_drain(context: Context) -> Drain | None:
+    """Return the first drain of our shard that is newer than our copy."""
+    drains = (drain for drain in context.view.drains if _may_have_older_copy(context, context.myself, drain))
+    return min(drains, default=None)
 
 
 def _owner_of_our_keys(context: Context) -> Node | None:

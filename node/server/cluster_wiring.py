@@ -41,7 +41,7 @@ def join_cluster(
     """Start the cluster state machine, from the contents of nodes.conf if there are any."""
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard
-    dataset = KeyCounts(server.keyspace, server.config)
+    dataset = KeyCounts(server.keyspace, server.config, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         saved = replace(saved, clean_stop=None)
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)

@@ -95,6 +95,12 @@ class Stage:
     def count_keys_in_slot(self, slot: int) -> int:
         return self.keys.get(slot, 0)
 
+    def ancestry(self) -> str:
+        return ""
+
+    def may_discard(self, drain: object) -> bool:
+        return True
+
     def sizes(self) -> tuple[int, int]:
         return 0, 0
 

@@ -24,6 +24,9 @@ from shoal.node.server.state.effects import KeepDataset
 NO_PLACE = (errno.EEXIST, errno.EROFS, errno.EACCES, errno.EPERM)
 """The errors that are no fault of the disk: all names are taken, or the node may not write there."""
 
+DRAINED = "This node's shard was drained in its absence."
+UNTIL_FIXED = "until you make room, remove old copies or set replica-kept-copies to 0."
+
 
 class KeptCopies:
     """Performs the effect `KeepDataset`."""
@@ -102,28 +105,30 @@ class KeptCopies:
 
     def _succeeded(self, request: KeepDataset, keys: int, path: Path) -> None:
         self.find()
+        if request.relation is None:
+            cause = f"{DRAINED} It has {keys} keys"
+            occasion = "it deletes them"
+        else:
+            cause = f"The primary's data is {request.relation} this replica's {keys} keys"
+            occasion = "a full sync"
         self._log.warning(
-            f"The primary's data is {request.relation} this replica's {keys} keys,"
-            f" which may be the last copy. They are kept in {path}."
+            f"{cause}, which may be the last copy. They are kept in {path}."
             f" To bring them back, run: shoal restore <primary's address> {path}."
             " Delete the file when you no longer need it."
         )
-        self._server.context.record(
-            Kind.REPLICATION, f"has kept its {keys} keys in {path} before a full sync"
-        )
+        self._server.context.record(Kind.REPLICATION, f"has kept its {keys} keys in {path} before {occasion}")
         self._server.replication.end_keeping(may_go_on=True)
 
     def _failed(self, request: KeepDataset, keys: int, error: OSError) -> None:
         reason = f"cannot keep its {keys} keys aside in {self._server.config.dir}: {error.strerror or error}"
         may_go_on = request.is_optional and error.errno in NO_PLACE
-        outcome = (
-            "The full sync deletes them."
-            if may_go_on
-            else "It does not sync until you make room, remove old copies or set replica-kept-copies to 0."
-        )
-        self._log.warning(
-            f"The primary's data is {request.relation} this replica's, which {reason}. {outcome}"
-        )
+        if request.relation is None:
+            cause = f"{DRAINED} It"
+            outcome = "It deletes them." if may_go_on else f"It does not delete them {UNTIL_FIXED}"
+        else:
+            cause = f"The primary's data is {request.relation} this replica's, which"
+            outcome = "The full sync deletes them." if may_go_on else f"It does not sync {UNTIL_FIXED}"
+        self._log.warning(f"{cause} {reason}. {outcome}")
         kind = Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK
         self._server.context.record(kind, reason, tags=error_tags(reason))
         self._server.replication.end_keeping(may_go_on=may_go_on)

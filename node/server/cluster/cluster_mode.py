@@ -21,6 +21,7 @@ from shoal.cluster.effects import (
     FollowPrimary,
     LeaveCluster,
     PauseWrites,
+    PrepareDiscard,
     ReconnectToPrimary,
     ReplicateOpenSlots,
     ResetDataset,
@@ -55,8 +56,10 @@ from shoal.cluster.events import (
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
 from shoal.cluster.state.context import message_type
+from shoal.cluster.state.drain_records import Drain
 from shoal.cluster.state.view import ClusterView
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.replication.ancestry import format_segments
 from shoal.node.resp.replies import OK, CommandError, Encodable, Reply, Status
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -93,9 +96,10 @@ _VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 class KeyCounts:
     """The state machine's view of the dataset."""
 
-    def __init__(self, keyspace: Keyspace, config: Config) -> None:
+    def __init__(self, keyspace: Keyspace, config: Config, replication: Replication) -> None:
         self._keyspace = keyspace
         self._config = config
+        self._replication = replication
 
     def count_keys_in_slot(self, slot: int) -> int:
         return sum(database.count_belonging(slot) for database in self._keyspace.databases)
@@ -112,6 +116,12 @@ class KeyCounts:
         """Whether the node has function libraries or module metadata, such as search indexes."""
         keyspace = self._keyspace
         return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.all_module_data())
+
+    def ancestry(self) -> str:
+        return format_segments(self._replication.positions.segments()).decode()
+
+    def may_discard(self, drain: Drain) -> bool:
+        return self._replication.last_copy.may_discard(drain)
 
 
 class ClusterMode:
@@ -234,6 +244,8 @@ class ClusterMode:
         self._context.effects += self._step(event)
         if isinstance(event, Tick):
             self.outage.update()
+            if not self.view.drains:
+                self._replication.last_copy.end_discard()
             self._host_problems.check(self.save_error)
             if self.trial_login is not None and (result := self.trial_login.poll()):
                 self._context.effects += self._step(result)
@@ -397,6 +409,8 @@ class ClusterMode:
                 self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
+            case PrepareDiscard(drain):
+                self._replication.last_copy.prepare_discard(drain)
             case ReconnectToPrimary():
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")

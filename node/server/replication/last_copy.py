@@ -14,6 +14,8 @@ The rule:
   earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - If the file cannot be written, the replica keeps its data, drops the link and tries again.
+- A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
+  drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
 """
 
@@ -21,13 +23,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from shoal.cluster.state.drain_records import Drain
+from shoal.node.replication.ancestry import parse_segments
 from shoal.node.replication.history import History
 from shoal.node.replication.timeline import parse_timeline
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replication.lost_writes import LostWrites, Snapshot
+from shoal.node.server.replication.positions import ANCESTRY
 from shoal.node.server.replication.provenance import INITIAL_REPLID, SHARD, parse_id
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import KeepDataset
+
+DISCARD_RETRY_MS = 10_000
 
 
 class LastCopy:
@@ -46,11 +53,18 @@ class LastCopy:
         """The number of consecutive attempts that have failed."""
         self._saving: tuple[str, int] | None = None
         self._saved: tuple[str, int] | None = None
-        """The replication ID and offset of the last copy."""
+        """The replication ID and offset of the last copy. After a drain, its shard and epoch instead."""
+        self._discard_retry_ms: int | None = None
+        """While a discard is being prepared: the earliest time for the next attempt to save."""
+        self._reported_drain: Drain | None = None
 
     @property
     def is_saving(self) -> bool:
         return self._saving is not None
+
+    @property
+    def _is_cache(self) -> bool:
+        return not (self._context.config.save or self._context.config.appendonly)
 
     def holds_back(self, snapshot: Snapshot, keys: int) -> bool:
         """Whether a complete snapshot must wait for a copy. If so, one is being saved."""
@@ -63,8 +77,7 @@ class LastCopy:
             return False
         if self._saving is None:
             self._saving = position
-            is_cache = not (context.config.save or context.config.appendonly)
-            is_optional = is_cache or self._expects_other_data(auxiliary)
+            is_optional = self._is_cache or self._expects_other_data(auxiliary)
             context.effects.append(
                 KeepDataset(is_optional, "unrelated to" if is_unrelated else "from older files than")
             )
@@ -93,6 +106,40 @@ class LastCopy:
         if cluster is None or (shard and shard == cluster.data_shard):
             return self.is_redirected
         return self.is_redirected or cluster.has_data_of_another_shard
+
+    def may_discard(self, drain: Drain) -> bool:
+        """Whether the drained primary had all our writes, or `prepare_discard` has finished."""
+        if drain == self._reported_drain:
+            return True
+        ancestry = drain.ancestry.encode()
+        segments = parse_segments(ancestry)
+        if not segments:
+            return False
+        drained = Snapshot(segments[-1].replid, segments[-1].end, {ANCESTRY: ancestry})
+        return self._lost_writes.has_all_writes(drained)
+
+    def prepare_discard(self, drain: Drain) -> None:
+        """Take the next step before the keys of a drained shard go: save them, or then report them."""
+        context = self._context
+        if self.is_saving or drain == self._reported_drain:
+            return
+        cause = drain.shard_id, drain.config_epoch  # not the offset, which expiries still advance
+        now_ms = context.keyspace.steady_ms
+        if cause == self._saved or not context.config.replica_kept_copies:
+            self._lost_writes.report_drain()
+            self._reported_drain = drain
+            self.failures = 0
+        elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
+            self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
+            self._saving = cause
+            context.effects.append(KeepDataset(self._is_cache, relation=None))
+
+    def end_discard(self) -> None:
+        """Forget the attempts of `prepare_discard`, because no record of a drain is left."""
+        if self._discard_retry_ms is not None and not self.is_saving:
+            self._discard_retry_ms = None
+            self._saved = None
+            self.failures = 0
 
     def finish(self, *, may_go_on: bool) -> None:
         """Record the result of `KeepDataset`."""

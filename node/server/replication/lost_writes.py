@@ -8,6 +8,8 @@ The rule:
 - Without a shared ID, all keys are lost if the two datasets began separately, unless this node was meant to
   get other data. Otherwise it says that it cannot tell, which is no alarm: other servers send no ancestry.
 - In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
+- A node whose shard was drained in its absence deletes its keys without a full sync. It reports their number
+  unless the drained primary had all its writes.
 """
 
 from __future__ import annotations
@@ -82,6 +84,12 @@ class LostWrites:
         if loss is None or (is_durable and self._history.timeline.confirmed <= fork[1].marker):
             return
         self._warn(loss)
+
+    def report_drain(self) -> None:
+        """Say how many keys go because the shard was drained. Which of them are lost is unknown."""
+        keys = len(self._context.keyspace)
+        reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
+        self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
 
     def _compare(self, snapshot: Snapshot, index: int, theirs: Segment) -> Loss | None:
         ours = self._positions.segments()[index:]

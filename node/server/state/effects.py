@@ -96,9 +96,9 @@ class KeepDataset:
     """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`."""
 
     is_optional: bool
-    """Whether the full sync may go on if there is no place for the file."""
-    relation: str = "unrelated to"
-    """What the primary's data is, compared with ours."""
+    """Whether the keys may be deleted if there is no place for the file."""
+    relation: str | None = "unrelated to"
+    """What the primary's data is, compared with ours. None if the cause is a drain, not a full sync."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,7 +109,12 @@ def test_a_primary_with_keys_in_its_lost_slots_does_not_become_a_replica() -> No
 
 @pytest.mark.parametrize(
     ("record", "imports", "is_outdated"),
-    [(f"{B}/3", False, True), (f"{B}/3", True, False), (f"{B}/2", False, False), (f"{B}/x", False, False)],
+    [
+        (f"{B}/3/", False, True),
+        (f"{B}/3/", True, False),
+        (f"{B}/2/", False, False),
+        (f"{B}/3/a b", False, False),
+    ],
     ids=["drained by a successor", "a later import", "its own drain", "malformed"],
 )
 def test_kept_keys_are_deleted_if_all_are_outdated(record: str, imports: bool, is_outdated: bool) -> None:

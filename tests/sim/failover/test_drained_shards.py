@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from copy import copy
+
 import pytest
 
+from tests.sim.durable.durable_shard import cut_replication
+from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve, stop
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
@@ -64,6 +68,7 @@ def test_a_node_deletes_its_keys_even_if_the_drained_node_is_gone(absent, by_key
     assert drain.away.view.myself.primary.id == drain.target.id
     assert not len(drain.away.server.keyspace)
     assert not drain.away.server.replication.last_copy.files
+    assert drain.away.server.replication.lost_writes.last_report is None
     drain.forget_source()
     drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
 
@@ -100,3 +105,75 @@ def test_keys_whose_slots_were_taken_by_force_are_restored_despite_an_earlier_fa
     drain.nodes.remove(drain.source)
     assert run_tool(drain, "fix", "--yes")[0] == 0
     assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == ["old", "old"]
+
+
+def drain_into(cluster: Cluster, source: Node, target: Node) -> None:
+    """The target has so many keys that a full sync with it would not look like a loss."""
+    fill(cluster, target, 2, 50)
+    cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", target.id)
+    cluster.run_until(lambda: not source.view.myself.slot_count, "the slots move")
+    cluster.run(1000)
+
+
+def assert_kept_and_reported(cluster: Cluster, node: Node, keys: int) -> None:
+    report = f"discards all its keys ({keys})"
+    assert not node.server.keyspace.databases[0].count_belonging(0)
+    assert kept_key_counts(node) == [keys]
+    assert sum(report in line for line in cluster.log) == 1
+    assert report in str(run_tool(cluster, "events")[1])
+    assert report in str(run_tool(cluster, "why cluster")[1])
+
+
+def drained_without_data(absent: int, **directives: object) -> Drain:
+    drain = Drain(absent=absent, **directives)
+    restart_empty_and_serve(drain, drain.source)
+    drain_into(drain, drain.source, drain.target)
+    return drain
+
+
+@pytest.mark.parametrize("is_source_up", [True, False], ids=["source runs", "source stopped"])
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_the_last_copy_is_kept_if_the_drained_node_had_lost_its_files(absent, is_source_up):
+    drain = drained_without_data(absent)
+    if not is_source_up:
+        stop(drain, drain.source)
+    drain.bring_back()
+    assert_kept_and_reported(drain, drain.away, len(KEYS))
+
+
+def test_writes_that_only_the_crashed_primary_has_are_kept():
+    cluster = Cluster(1, (1, 0, 0), (2, 8000, 8382), appendonly=True)
+    old, new, target, _ = cluster.nodes
+    fill(cluster, old, 1, 1)
+    cut_replication(cluster, old, new)
+    fill(cluster, old, 0, 20)
+    old.kill(loses_power=False)
+    cluster.run_until(lambda: new.server.is_primary and new.view.state_ok, "the replica takes over")
+    drain_into(cluster, new, target)
+    cluster.network.heal()
+    old.start()
+    cluster.run(3000)
+    assert_kept_and_reported(cluster, old, 21)
+
+
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_a_node_keeps_its_keys_until_it_can_save_them(absent):
+    drain = drained_without_data(absent, replica_kept_copies=1)
+    files = drain.away.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    drain.bring_back()
+    assert drain.away.server.keyspace.databases[0].count_belonging(0) == 1
+    assert sum("It does not delete them" in line for line in drain.log) == 1
+    del drain.away.storage.files["dump.rdb.kept-1"]
+    drain.run(10_000)
+    assert_kept_and_reported(drain, drain.away, len(KEYS))
+
+
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_a_planned_drain_causes_no_copy_and_no_warning(absent):
+    drain = Drain(absent=absent)
+    drain_into(drain, drain.source, drain.target)
+    drain.bring_back()
+    assert drain.away.view.myself.primary.id == drain.target.id
+    assert not kept_key_counts(drain.away)
+    assert drain.away.server.replication.lost_writes.last_report is None

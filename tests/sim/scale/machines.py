@@ -30,6 +30,12 @@ class SomeKeys:
     def count_keys_in_slot(self, slot: int) -> int:
         return 1
 
+    def ancestry(self) -> str:
+        return ""
+
+    def may_discard(self, drain: object) -> bool:
+        return True
+
     def sizes(self) -> tuple[int, int]:
         return 0, 0
 
