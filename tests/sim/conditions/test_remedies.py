@@ -129,12 +129,15 @@ def lost_majority():
 
 @provokes("no-contact", advice="Start the missing nodes")
 def first_node_to_start():
-    cluster, node = start(0, (0,), cluster_node_timeout=30_000, cluster_fast_failover="no")
+    """A primary with slots would report the cluster as down instead."""
+    cluster = Cluster(0, (0, 0, 0), (8192, 8192, 0), cluster_node_timeout=30_000)
+    *owners, node = cluster.nodes
     for each in cluster.nodes:
         each.kill()
     node.start()
     yield cluster, node
-    cluster.nodes[1].start()
+    for owner in owners:
+        owner.start()
 
 
 @provokes("catching-up", advice="Set masteruser and masterauth to a login")
