@@ -128,6 +128,8 @@ class LastCopy:
         if cause == self._saved or not context.config.replica_kept_copies:
             self._lost_writes.report_drain()
             self._reported_drain = drain
+            if cause == self._saved:  # a full sync that follows needs no second copy
+                self._saved = self._history.replid, self._history.offset
             self.failures = 0
         elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
             self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
@@ -138,7 +140,6 @@ class LastCopy:
         """Forget the attempts of `prepare_discard`, because no record of a drain is left."""
         if self._discard_retry_ms is not None and not self.is_saving:
             self._discard_retry_ms = None
-            self._saved = None
             self.failures = 0
 
     def finish(self, *, may_go_on: bool) -> None:

@@ -141,6 +141,13 @@ def test_the_last_copy_is_kept_if_the_drained_node_had_lost_its_files(absent, is
     assert_kept_and_reported(drain, drain.away, len(KEYS))
 
 
+def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
+    drain = drained_without_data(absent=1)
+    drain.ask(drain.target, "FLUSHALL")
+    drain.bring_back()
+    assert_kept_and_reported(drain, drain.away, len(KEYS))
+
+
 def test_writes_that_only_the_crashed_primary_has_are_kept():
     cluster = Cluster(1, (1, 0, 0), (2, 8000, 8382), appendonly=True)
     old, new, target, _ = cluster.nodes
