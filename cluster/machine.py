@@ -70,6 +70,7 @@ from shoal.cluster.failover import (
     resignation,
     shard_data,
     successors,
+    voting,
 )
 from shoal.cluster.health import clean_stops, cluster_state, copy_status, data_age, replica_progress, reports
 from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
@@ -291,6 +292,10 @@ class ClusterMachine:
     def reaches_fencing_quorum(self) -> bool:
         """Whether a majority of the nodes that store the fencing table answers."""
         return not fencing.why_no_majority(self.view)
+
+    def awaits_election_result(self, now_ms: int) -> bool:
+        """Whether this node has just voted, and has yet to hear of a winner."""
+        return voting.awaits_result(self.view, now_ms)
 
     def awaits_successor(self, successor: Node) -> bool:
         """Whether the voters and the acceptors have yet to follow this node's handover to `successor`."""

@@ -12,11 +12,14 @@ from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
 from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import reconfiguration
 
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
 """A running node pings one that does not answer about once in each node timeout."""
+RESULT_WAIT_MS = 2000
+"""A winner saves nodes.conf and announces itself at once. A loser says nothing."""
 _OLD_DATA = (OUTDATED, clean_stops.BEHIND, clean_stops.LEFT_EARLY, clean_stops.MISSED)
 
 
@@ -132,6 +135,14 @@ def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
     ):
         return 0
     return max(primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms, 0)
+
+
+def awaits_result(view: ClusterView, now_ms: int) -> bool:
+    """Whether we have just voted to replace a primary that still has its slots in our view."""
+    return any(
+        node.owns_slots and node.voted_for and now_ms < node.voted_about_ms + RESULT_WAIT_MS
+        for node in view.nodes.values()
+    )
 
 
 def _has_failed(context: Context, primary: Node) -> bool:

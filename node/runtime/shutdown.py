@@ -38,6 +38,8 @@ class _Stage(Enum):
     """Writes are paused from here on."""
     AOF = auto()
     SNAPSHOT = auto()
+    ELECTION = auto()
+    """Last, because the node votes until it exits."""
 
 
 class ShutdownSequence:
@@ -85,7 +87,7 @@ class ShutdownSequence:
         server = self.server
         if request.waiting is not None:
             self._waiting.append(request.waiting)
-        if self._stage is _Stage.SNAPSHOT:
+        if self._stage in (_Stage.SNAPSHOT, _Stage.ELECTION):
             return
         self.log.notice("User requested shutdown...")
         if server.loading:
@@ -168,6 +170,8 @@ class ShutdownSequence:
         elif self._stage is _Stage.SNAPSHOT and self.server.context.disk_watch.is_hung:
             self.snapshots.abort()
             self._end_final_save(request, is_saved=False)
+        elif self._stage is _Stage.ELECTION:
+            self._stop_after_election()
 
     def _await_handover(self, request: Shutdown) -> None:
         server = self.server
@@ -223,7 +227,7 @@ class ShutdownSequence:
         elif self._should_save(request):
             self._save_final(request)
         elif self._check_other_copy(request):
-            self.stop()
+            self._stop_after_election()
 
     def _check_other_copy(self, request: Shutdown) -> bool:
         """Cancel the shutdown and return False if it would lose writes. FORCE and NOSAVE accept the loss."""
@@ -237,6 +241,11 @@ class ShutdownSequence:
             return True
         self._fail(f"{problem} Can't exit. {ONLY_COPY_ADVICE}", f"{FAILED} {problem} {ONLY_COPY_ADVICE}")
         return False
+
+    def _stop_after_election(self) -> None:
+        self._stage = _Stage.ELECTION
+        if not self.server.obligations.owes_election_result:
+            self.stop()
 
     def stop(self) -> None:
         """Stop the node once everything is saved."""
@@ -279,7 +288,7 @@ class ShutdownSequence:
             self._stage = _Stage.AOF  # CONFIG SET has enabled it meanwhile
         elif self._check_other_copy(request):
             self.server.rdb.has_final_snapshot = is_saved
-            self.stop()
+            self._stop_after_election()
 
     def _fail(self, reason: str, error: str = FAILED) -> None:
         self.log.warning(reason)
@@ -289,6 +298,7 @@ class ShutdownSequence:
     def _cancel(self, error: str = FAILED) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
         self._signaled = self._request = self._stage = None
+        self.server.rdb.has_final_snapshot = False
         self.server.pause.shutdown_is_pending = False
         self.server.pause.shutdown_until_ms = 0
         waiting, self._waiting = self._waiting, []

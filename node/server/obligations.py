@@ -13,6 +13,7 @@ successor catches up by itself, and the old primary keeps running.
 | The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
 | The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
 | The disk | An AOF with the whole dataset, if it is enabled | Its first rewrite succeeds or fails |
+| The cluster | A nodes.conf with the result of its last vote | An election takes moments |
 
 Writes are paused after the first row, because the pause freezes the replication stream. Until then only new
 MIGRATEs wait, so two nodes that send keys to each other cannot deadlock.
@@ -100,6 +101,17 @@ class Obligations:
             return False  # it may have newer data than ours
         running = sum(node.is_working for node in cluster.view.myself.replicas)
         return running > len(self.replicas())
+
+    # --- to the cluster ----------------------------------------------------------------------------
+
+    @property
+    def owes_election_result(self) -> bool:
+        """Whether this node has voted, and may yet learn that the primary was replaced.
+
+        Without that, it could later form a majority with the replaced primary, whose writes would be lost.
+        """
+        cluster = self._context.cluster
+        return cluster is not None and cluster.awaits_election_result(self._context.keyspace.steady_ms)
 
     # --- to the disk -------------------------------------------------------------------------------
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.migration.move import KEY, Move
-from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.cluster import Cluster, tag_of
 
 RULES = ((3600, 1),)
 SLOW_SAVES = ("CONFIG", "SET", "rdb-key-save-delay", 300_000)
@@ -226,3 +226,26 @@ def test_a_stop_at_any_step_of_an_atomic_migration_keeps_the_key_once(shard, fil
         move.run_until(move.is_settled, "the migration ends")
         assert move.ask(move.owner_of(0), "GET", KEY) == str(round_)
         assert sum(len(each.server.keyspace) for each in move.nodes) == 1
+
+
+def test_a_voter_stays_until_it_knows_the_result_of_its_vote():
+    """Otherwise it would later confirm the replaced primary, and the two would be a majority."""
+    cluster = Cluster(1, (1, 0, 0), appendonly=True, cluster_fast_failover="yes")
+    primary, replica, voter, other = cluster.nodes
+    cluster.ask_all(primary, [("SET", tag_of(0), "old"), ("WAIT", 1, 0)])
+    epoch = voter.view.last_vote_epoch
+    primary.terminate()
+    cluster.run_until(lambda: voter.view.last_vote_epoch > epoch, "it has voted", every_ms=1)
+    delay = cluster.network.cut([replica.host, other.host], [voter.host], one_way=True)
+    voter.terminate()
+    cluster.run(300)
+    cluster.network.heal(delay)
+    cluster.run_until(lambda: not voter.is_alive, "the voter has stopped")
+    assert replica.server.is_primary
+    for node in (replica, other):
+        node.terminate()
+    cluster.run_until(lambda: not cluster.alive, "all have stopped")
+    for node in (primary, voter):
+        node.start()
+    cluster.run(5000)
+    assert cluster.ask_all(primary, [("SET", tag_of(0), "new")]) != ["OK"]
