@@ -230,7 +230,7 @@ def test_a_stop_at_any_step_of_an_atomic_migration_keeps_the_key_once(shard, fil
 
 def test_a_voter_stays_until_it_knows_the_result_of_its_vote():
     """Otherwise it would later confirm the replaced primary, and the two would be a majority."""
-    cluster = Cluster(1, (1, 0, 0), appendonly=True, cluster_fast_failover="yes")
+    cluster = Cluster(1, (1, 0, 0), appendonly=True, cluster_fast_failover="yes", cluster_node_timeout=15_000)
     primary, replica, voter, other = cluster.nodes
     cluster.ask_all(primary, [("SET", tag_of(0), "old"), ("WAIT", 1, 0)])
     epoch = voter.view.last_vote_epoch
