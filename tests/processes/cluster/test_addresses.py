@@ -63,6 +63,8 @@ def test_an_empty_primary_finds_its_replicas_at_new_addresses(kind: Path, tmp_pa
         introduce(nodes)
         for replica in replicas:
             replicate(replica, primary)
+        wait_until(lambda: primary.cluster_info()["cluster_state"] == "ok", "the primary serves")
+        primary.ask("SET", "key", "lost")  # a primary that stops empty has lost nothing, and does not wait
         for node in reversed(nodes):
             node.stop()
         for node in nodes:
