@@ -38,6 +38,7 @@ def ms_until(cluster: Cluster, condition) -> int:
 )
 def test_an_idle_node_ticks_and_pings_once_a_second(replicas, directives):
     cluster, ticks = resting_cluster(replicas, **directives), Counter()
+    cluster.run(15_000)  # a replica saves nodes.conf once, when the first PING has advanced its offset
     for node in cluster.nodes:
         node.process.runtime.snapshots.tick = lambda node=node: ticks.update([node])
     pings = [sum(node.view.messages_sent.values()) for node in cluster.nodes]
