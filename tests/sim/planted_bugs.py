@@ -322,7 +322,7 @@ def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
 # Durable mode
 
 
-@bug("lost:", fault="isolation", cluster_durable_replicas=1)
+@bug("lost:|silently discards", fault="isolation", cluster_durable_replicas=1)
 def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
     patch.setattr(HeldReplies, "hold", _do_nothing)
 
@@ -443,7 +443,7 @@ def keep_no_copy_aside(patch: MonkeyPatch) -> None:
     patch.setattr(LastCopy, "holds_back", lambda *arguments: False)
 
 
-@bug("wiped the last copy", story="old_snapshots")
+@bug("wiped the last copy|silently discards", story="old_snapshots")
 def guess_the_shard_from_the_keys(patch: MonkeyPatch) -> None:
     patch.setattr(shard_data, "is_loaded", shard_data._has_keys_of)
 
