@@ -68,6 +68,8 @@ class Copies(Checker):
         """For a replica, the offset at which its primary has shut down with its files after their sync."""
         self._outlived: set[Node] = set()
         """The replicas whose primary has run since their last sync."""
+        self._outlived_at_ms: dict[Node, int] = {}
+        """When a replica's own power failure has put it into that set."""
         self._restarted: set[Node] = set()
         """The nodes that have not synced since their start."""
 
@@ -135,7 +137,7 @@ class Copies(Checker):
         has_files = has_snapshot or has_current_aof(node, loses_power=ending is Ending.POWER_FAILURE)
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
-        self._find_outlived()
+        self._record_outliving(node, ending)
         if ending is Ending.SHUTDOWN:
             self._record_shutdown(node)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
@@ -145,6 +147,19 @@ class Copies(Checker):
             self._complete[node] = node.view.myself.shard_id
         else:
             self._complete.pop(node, None)
+
+    def _record_outliving(self, node: Node, ending: Ending) -> None:
+        """A primary that loses power in the same moment as its replica does not outlive it."""
+        now_ms = self.world.scheduler.now
+        was_outlived = node in self._outlived
+        self._find_outlived()
+        if ending is not Ending.POWER_FAILURE:
+            return
+        if not was_outlived:
+            self._outlived_at_ms[node] = now_ms
+        for peer in self._peers_of(node) if node.view.myself.owns_slots else ():
+            if self._outlived_at_ms.get(peer) == now_ms:
+                self._outlived.discard(peer)
 
     def _record_shutdown(self, node: Node) -> None:
         """A replica cannot tell a running primary from one that has just lost power."""

@@ -46,6 +46,8 @@ class LossesAreReported(Checker):
         self._stopped_at: dict[Node, Position | None] = {}
         """The last write in a node's files, if it has stopped cleanly and has not synced since."""
         self._syncs: dict[Node, Sync] = {}
+        self._from_former_shards: dict[Node, set[Append]] = {}
+        """What a node had when it changed shards. After a crash, its files may bring that back."""
 
     def ended(self, node: Node, ending: Ending) -> None:
         config = node.server.config
@@ -84,6 +86,8 @@ class LossesAreReported(Checker):
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
         is_same_shard = self.world.lineages.of(node) == self.world.lineages.of(source)
+        if not is_same_shard:
+            self._from_former_shards.setdefault(node, set()).update(appends_of(node))
         cursor = max((entry.cursor for entry in node.cluster.machine.history.since(0)), default=0)
         self._syncs[node] = Sync(appends_of(node) if is_same_shard else set(), self._last_write(node), cursor)
 
@@ -96,8 +100,11 @@ class LossesAreReported(Checker):
         alarms = [note for note in notes if ALARMS.intersection(note.tags)]
         lost = sorted(filter(self._was_acknowledged, sync.appends - appends_of(node)))
         self.world.counts["reported losses"] += len(alarms)
-        if lost and not alarms and not any(Tag.CANNOT_COMPARE in note.tags for note in notes):
-            raise Violation(f"{node} silently discards {len(lost)} acknowledged writes, such as {lost[0]}")
+        foreign = self._from_former_shards.get(node, set())
+        foreign -= appends_of(node)
+        own = [append for append in lost if append not in foreign]
+        if own and not alarms and not any(Tag.CANNOT_COMPARE in note.tags for note in notes):
+            raise Violation(f"{node} silently discards {len(own)} acknowledged writes, such as {own[0]}")
         if alarms and not lost and self._contains(node, sync.last_write):
             raise Violation(f"a false alarm: {source} has all writes of {node}, but {alarms[0].text}")
 
