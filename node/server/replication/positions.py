@@ -308,8 +308,14 @@ class Positions:
         if aof.before_next_write:
             aof.before_next_write = b""
             aof.pending.append(as_commands({ANCESTRY: format_segments(self.segments())}))
-        elif self._changes != self._recorded_changes:
+        elif self._has_unrecorded_writes(current):
             aof.pending.append(as_commands({POSITION: format_segments([current])}))
         self._recorded = current
         self._recorded_changes = self._changes
         self._recorded_ms = self._context.keyspace.steady_ms
+
+    def _has_unrecorded_writes(self, current: Segment) -> bool:
+        """Whether the AOF has writes after its last record. Not all of them count as changes of the keys."""
+        if self._changes != self._recorded_changes:
+            return True
+        return bool(self.list_writes(current.replid, self._recorded.end, current.end))
