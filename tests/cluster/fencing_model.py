@@ -8,6 +8,7 @@ Only the latest leader has a node with data forgotten. A released replica joins 
 
 from __future__ import annotations
 
+import operator
 from collections import deque
 from collections.abc import Iterator
 from functools import cache
@@ -29,7 +30,7 @@ class Data(NamedTuple):
 
     @property
     def ids(self) -> frozenset[int]:
-        return NOBODY.union(*(each.ids for each in self.members))
+        return self.members[0].ids | self.members[-1].ids if self.members else NOBODY
 
 
 class Node(NamedTuple):
@@ -53,11 +54,19 @@ class Budget(NamedTuple):
     lost_disks: int = 0
     removals: int = 0
 
+    def covers(self, other: Budget) -> bool:
+        return all(map(operator.ge, self, other))
+
+
+@cache
+def budget_after(budget: Budget, name: str) -> Budget:
+    return budget._replace(**{name: getattr(budget, name) - 1})
+
 
 class World(NamedTuple):
     nodes: tuple[Node, ...]
-    record: ShardEntry
     budget: Budget
+    record: ShardEntry
     without: str
     """The rule that is off."""
     latest_term: int = 1
@@ -69,10 +78,12 @@ class World(NamedTuple):
         return World((*self.nodes[:index], node, *self.nodes[index + 1 :]), *self[1:])
 
     def spend(self, name: str) -> World:
-        return self._replace(budget=self.budget._replace(**{name: getattr(self.budget, name) - 1}))
+        return World(self.nodes, budget_after(self.budget, name), *self[2:])
 
 
 Steps = Iterator[tuple[str, World]]
+Visited = dict[tuple[object, ...], list[Budget]]
+"""For each state apart from its budget, the budgets with which it was reached."""
 
 
 @cache
@@ -210,18 +221,30 @@ def removal_steps(world: World, me: int, node: Node) -> Steps:
 
 
 def explore(members: int, spares: int, budget: Budget, without: str = "") -> tuple[list[str], int]:
-    """The shortest story that loses the write, if there is one, and the number of states."""
+    """The shortest story that loses the write, if any, and the number of states, apart from budgets."""
     assert budget.lost_disks < COPIES, "a write may be lost with all its copies"
     ids = frozenset(range(members))
     replica, entry = Node(Data((1, 1), (Members(ids, COPIES),)), 1, ids), ShardEntry(1, (1, 1), ids)
     nodes = Node(*replica[:3], "leader", entry, ids, entry), *[replica] * (members - 1), *[Node()] * spares
-    stories = {World(nodes, entry, budget, without): ()}
-    queue = deque(stories.items())
+    queue = deque([(World(nodes, budget, entry, without), ())])
+    visited: Visited = {}
     while queue:
         world, story = queue.popleft()
         for text, after in steps(world):
             if 0 < after.confirmed_in < after.led_without:
-                return [*story, text], len(stories)
-            if stories.setdefault(after, longer := (*story, text)) is longer:
-                queue.append((after, longer))
-    return [], len(stories)
+                return [*story, text], len(visited)
+            if visit(after, visited):
+                queue.append((after, (*story, text)))
+    return [], len(visited)
+
+
+def visit(world: World, visited: Visited) -> bool:
+    """Record a state, and return whether it must be expanded.
+
+    A budget only forbids steps. So a state leads nowhere new if it was reached with at least this budget.
+    """
+    budgets = visited.setdefault((world.nodes, *world[2:]), [])
+    if world.budget in budgets or any(each.covers(world.budget) for each in budgets):
+        return False
+    budgets.append(world.budget)
+    return True

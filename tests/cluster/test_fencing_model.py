@@ -29,3 +29,10 @@ def test_without_this_rule_a_write_is_lost_although_no_disk_fails(rule):
 def test_without_this_rule_one_lost_disk_loses_a_write(rule, removals):
     story, _ = explore(2, 1, WITH_A_LOSS._replace(removals=removals), without=rule)
     assert story
+
+
+def test_skipping_the_states_with_a_smaller_budget_misses_no_state(monkeypatch):
+    budget = Budget(terms=1, markers=1, lost_disks=1, removals=1)
+    with_skipping = explore(2, 1, budget)
+    monkeypatch.setattr(Budget, "covers", lambda self, other: False)
+    assert explore(2, 1, budget) == with_skipping
