@@ -1,10 +1,8 @@
-"""A node with one planted bug. Usage: broken_server.py BUG [ARGUMENTS OF THE SERVER]."""
+"""A plug-in that plants the bug which the variable PLANTED_BUG names."""
 
 import os
-import sys
 from unittest.mock import patch
 
-from shoal.node.runtime.main import main
 from shoal.node.runtime.process.memory import resident_bytes
 
 TERMS = "shoal.cluster.durable.terms"
@@ -31,7 +29,5 @@ PLANTED_BUGS = {
     "info-leaks": {"shoal.node.runtime.host.RealHost.resident_bytes": leak_and_measure},
 }
 
-if __name__ == "__main__":
-    for name, replacement in PLANTED_BUGS[sys.argv.pop(1)].items():
-        patch(name, replacement).start()
-    sys.exit(main())
+for name, replacement in PLANTED_BUGS[os.environ["PLANTED_BUG"]].items():
+    patch(name, replacement).start()

@@ -1,7 +1,6 @@
 """Runs `shoal torture`, parses its options, and gives it a server with a planted bug."""
 
 import os
-import shlex
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -14,12 +13,10 @@ from tests.patience import DEADLINE_SECONDS
 SHORT = "--seed 2 --interval 1 --clients 6 --rate 60 --node-timeout 5000"
 
 
-def broken_server(directory, bug):
-    command = shlex.join([sys.executable, str(Path(__file__).with_name("broken_server.py")), bug])
-    program = directory / bug
-    program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-    program.chmod(0o755)
-    return program
+def plant(bug, monkeypatch):
+    """Return the last arguments of the tool. With another `--server`, it could not fork its nodes."""
+    monkeypatch.setenv("PLANTED_BUG", bug)
+    return f"-- --load-commands {Path(__file__).with_name('broken_server.py')}"
 
 
 def settings_of(*arguments):

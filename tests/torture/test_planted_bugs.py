@@ -5,7 +5,7 @@ import json
 import pytest
 
 from shoal.cli.torture.options import OVERLAPPING_FAULTS
-from tests.torture.runs import broken_server, torture
+from tests.torture.runs import plant, torture
 
 pytestmark = pytest.mark.processes
 SHORT = "--durable --seed 2 --interval 1 --clients 6 --rate 100 --json"
@@ -32,11 +32,10 @@ def elections(directory):
         ("a-restarted-node-is-complete", "stale-replica", 2),
     ],
 )
-def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, bug, fault, replicas):
-    server = broken_server(tmp_path, bug)
+def test_a_server_that_lacks_a_rule_loses_writes(tmp_path, monkeypatch, bug, fault, replicas):
     # The long interval gives the wrong node six node timeouts to win, also on a busy machine.
-    options = f"--seconds 1 --interval 10 --faults {fault} --replicas {replicas} --server {server}"
-    status, output = torture(tmp_path, f"{SHORT} {options} --logs {tmp_path}")
+    options = f"--seconds 1 --interval 10 --faults {fault} --replicas {replicas} --logs {tmp_path}"
+    status, output = torture(tmp_path, f"{SHORT} {options} {plant(bug, monkeypatch)}")
     assert status == 1, f"{output}\n{elections(tmp_path)}"
     assert json.loads(output)["counts"]["lost"] > 0, output
 

@@ -10,7 +10,7 @@ from shoal.cli.torture.footprints import MEGABYTE, Footprint, find_leaks
 from shoal.cli.torture.options import LAYOUT_FAULTS, FaultKind
 from shoal.cli.torture.plan import Fault
 from shoal.cli.torture.spared_node import divert
-from tests.torture.runs import SHORT, broken_server, settings_of, torture
+from tests.torture.runs import SHORT, plant, settings_of, torture
 
 
 @pytest.mark.parametrize(
@@ -68,9 +68,9 @@ def test_only_faults_that_would_kill_the_spared_node_hit_another_shard(spared, k
 
 
 @pytest.mark.processes
-def test_a_leaking_server_survives_wipes_and_layouts_and_fails_only_for_its_leaks(tmp_path):
+def test_a_leaking_server_survives_wipes_and_layouts_and_fails_only_for_its_leaks(tmp_path, monkeypatch):
     options = f"--self-managing --plain --durable --seconds 3 --faults {','.join(LAYOUT_FAULTS)} --json"
-    status, output = torture(tmp_path, f"{SHORT} {options} --server {broken_server(tmp_path, 'info-leaks')}")
+    status, output = torture(tmp_path, f"{SHORT} {options} {plant('info-leaks', monkeypatch)}")
     (result,) = json.loads(output)["rounds"]
     assert status == 1
     assert [each.partition(" by ")[0] for each in result["failures"]] == ["the spared node grew"] * 2, output
