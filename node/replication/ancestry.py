@@ -117,7 +117,7 @@ def _compare_tail(ours: Segment, theirs: Segment, last_writes: LastWrites) -> Lo
 
 
 def _measure(previous: Segment, segment: Segment, list_writes: ListWrites) -> Loss:
-    """Measure all writes of a segment. It begins where the previous one ends, unless offsets started anew."""
+    """Measure all writes of a segment. It begins where the previous one ends, unless the offset was reset."""
     if segment.tail == UNCOUNTED:
         return UNMEASURED
     if not segment.written:

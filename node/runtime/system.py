@@ -94,7 +94,7 @@ class System:
             return ""
 
     def mount_id(self, directory: Path) -> str:
-        """Changes whenever a directory's file system is mounted anew. Empty where the system does not tell.
+        """Changes whenever a directory's file system is mounted again. Empty where the system does not tell.
 
         Linux gives each mounted ext4 or XFS an entry in sysfs, whose inode number it never reuses. The
         number in /proc/self/mountinfo would not do: it is reused, and differs in each container.

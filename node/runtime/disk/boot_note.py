@@ -12,7 +12,7 @@ or slow disk stops no confirmation. A note that survives a power failure has the
 
 A node that cannot delete the note stays up, because its memory may have the last copy of a write. It confirms
 nothing until the note is gone. It goes on confirming if the file system has turned read-only: that has to be
-mounted anew before a node can start on it, which voids the note.
+mounted again before a node can start on it, which voids the note.
 """
 
 from __future__ import annotations

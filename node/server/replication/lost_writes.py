@@ -103,7 +103,7 @@ class LostWrites:
         initial_replid = parse_id(snapshot.auxiliary.get(INITIAL_REPLID, b""))
         if initial_replid not in ("", history.initial_replid, history.replid, history.second_replid):
             keys = len(self._context.keyspace)
-            text = f"discards all its keys ({keys}), because its primary has begun anew without them"
+            text = f"discards all its keys ({keys}), because its primary has started over without them"
             self._publish(text, Tag.DISCARDS)
         elif history.timeline.has_writes_lost_by(parse_timeline(snapshot.auxiliary)):
             self._warn(UNMEASURED)

@@ -99,7 +99,7 @@ class Replication:
         self.loaded_handoffs = b""
         """The records of slot migrations at the offset from which this node resumed."""
         self._loaded_offset: int | None = None
-        """That offset, if the snapshot had one."""
+        """The offset from which this node resumed, if its snapshot had one."""
         self.is_restart_clean = False
         """Whether the loaded files are those of the clean stop that nodes.conf records."""
         self.on_acknowledged: Callable[[], None] = lambda: None

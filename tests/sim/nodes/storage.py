@@ -46,7 +46,7 @@ class Storage:
         self.error: int | None = None
         """While set, every change to a file or a name fails with this errno."""
         self.mount_id = "1"
-        """Empty for a file system that does not show when it is mounted anew."""
+        """Empty for a file system that does not show when it is mounted again."""
         self.after_hang: list[Callable[[], None]] = []
         """The actions that wake the blocked threads."""
         self._unsynced_names: list[dict[str, File]] = []
@@ -67,7 +67,7 @@ class Storage:
             raise OSError(self.error, os.strerror(self.error))
 
     def remount(self) -> None:
-        """Mount the file system anew, which ends its error."""
+        """Mount the file system again, which ends its error."""
         self.error = None
         self.mount_id += "+"
 
