@@ -143,6 +143,9 @@ class KeyMover:
                 await set_aside(route.source, differing, "RENAME", self._conflicts)
             else:  # RENAME could take away a key that a client has just created after ASK
                 await set_aside(route.target, differing, "COPY", self._conflicts)
+        if target_owns and self._conflicts is not None:
+            deleted = await self._find_refused(route, [key for key in keys if key not in outcomes])
+            await set_aside(route.source, deleted, "RENAME", self._conflicts)
         if target_owns:
             replies = await call_asking(route.source, [("UNLINK", key) for key in outcomes if outcomes[key]])
         else:
@@ -150,6 +153,15 @@ class KeyMover:
             replies = await route.source.call_many([command], timeout=self._timeout(1))
         for reply in replies:
             raise_migrate_error(reply, slot, route, self._options)
+
+    async def _find_refused(self, route: Route, keys: Sequence[bytes]) -> list[bytes]:
+        """Migrate these keys one at a time, and return those that get BUSYKEY.
+
+        An owner refuses the copy from an unanswered MIGRATE even if a client has deleted the key since.
+        """
+        commands = [self._migrate(route, [key], replace=False) for key in keys]
+        replies = await route.source.call_many(commands, timeout=self._timeout(1))
+        return [key for key, reply in zip(keys, replies, strict=True) if is_busykey(reply)]
 
     def _timeout(self, batches: int) -> float:
         return CALL_TIMEOUT + batches * self._options.timeout_ms / 1000

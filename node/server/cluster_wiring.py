@@ -41,7 +41,7 @@ def join_cluster(
     """Start the cluster state machine, from the contents of nodes.conf if there are any."""
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard
-    dataset = KeyCounts(server.keyspace, server.config, server.replication)
+    dataset = KeyCounts(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         saved = replace(saved, clean_stop=None)
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
@@ -59,6 +59,7 @@ def join_cluster(
         server.aof,
         server.obligations,
     )
+    server.cluster.on_promotion = server.doubt_log.take_over
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)
     server.cluster.on_durable_mode_changed = partial(_apply_durable_mode, server)

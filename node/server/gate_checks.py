@@ -199,11 +199,12 @@ class GateChecks:
         )
         # A key that expires in flight is still ours: its copy could overwrite a write on the target.
         database, in_flight = session.db, self._gates.migrating_keys
+        in_doubt = self._context.keys_in_doubt
         decision = route(
             request,
             cluster.view,
             cluster.settings,
-            lambda key: will_wait or database.peek(key) is not None or key in in_flight,
+            lambda key: will_wait or database.peek(key) is not None or key in in_flight or key in in_doubt,
         )
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":

@@ -27,6 +27,7 @@ from shoal.node.server.clients.failed_proxies import FailedProxies
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.replies import Replies
 from shoal.node.server.clients.tracking import Tracking
+from shoal.node.server.cluster.doubt_log import DoubtLog
 from shoal.node.server.cluster.import_replies import ImportReplies
 from shoal.node.server.cluster.imported_keys import ImportedKeys
 from shoal.node.server.cluster.migrate import KeysInFlight
@@ -183,7 +184,10 @@ class Server:
             context, self.timer, propagation, self.replies, self.blocked_on_keys, self.monitors
         )
         self.stepping = Stepping(context, self.blocked, self.runner)
-        self.keys_in_flight = KeysInFlight(context, self.runner, self.blocked, self.blocked_on_keys)
+        self.doubt_log = DoubtLog(context, propagation, self.aof)
+        self.keys_in_flight = KeysInFlight(
+            context, self.runner, self.blocked, self.blocked_on_keys, self.doubt_log
+        )
         self.imported_keys = ImportedKeys(context)
         self.import_replies = ImportReplies(context)
 
@@ -254,6 +258,7 @@ class Server:
         history, initial_replid = self.replication.history, self.replication.history.initial_replid
         self.replication.markers.load(auxiliary)
         self.pop_log.load(auxiliary)
+        self.doubt_log.load(auxiliary)
         self.replication.provenance.load(auxiliary)
         nacks.end_links(self.context)
         if self.cluster is not None and self.slot_migrations is not None:
@@ -421,6 +426,7 @@ class Server:
         """Update the parts that depend on the cluster's topology."""
         self.shared_state.follow_cluster()
         self.failed_proxies.follow_cluster()
+        self.doubt_log.forget_lost_slots()
         for port in self.plain_ports:
             port.forwarding.follow_cluster()
 

@@ -127,6 +127,7 @@ class AofLoader:
                             self._log.warning(text)
                         self._server.replication.markers.load(rdb.auxiliary)
                         self._server.pop_log.load(rdb.auxiliary)
+                        self._server.doubt_log.load(rdb.auxiliary)
                         self._server.replication.provenance.load(rdb.auxiliary)
                         self._server.replication.positions.loaded.load(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None

@@ -113,9 +113,11 @@ class AofRewrite:
             annotation += as_commands(provenance)
             annotation += marker_command(marker) if marker else b""
             annotation += self._server.pop_log.commands()
+            annotation += self._server.doubt_log.commands()
             return SnapshotEncoder(keyspace, AofWriter(annotation, pads_listpacks=keyspace.pads_listpacks))
         auxiliary = {**basic_fields(keyspace), **marker_fields(marker), b"aof-base": b"1"}
         auxiliary |= self._server.context.pops.snapshot_fields() | provenance
+        auxiliary |= self._server.context.keys_in_doubt.snapshot_fields()
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )

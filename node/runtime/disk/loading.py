@@ -73,6 +73,7 @@ def _load_last_snapshot(
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
     server.pop_log.load(loader.auxiliary)
+    server.doubt_log.load(loader.auxiliary)
     server.replication.resume(loader.auxiliary, is_replica=is_replica, stop=stop)
     for index, key in loader.expired:
         server.propagation.send_to_replicas([(b"DEL", key)], index)

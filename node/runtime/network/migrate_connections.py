@@ -124,7 +124,7 @@ class MigrateConnections:
         if link is not None and exchange.may_retry and self.server.keys_in_flight.is_held(exchange.request):
             self._running.pop(exchange, None)
             self._abort(link)
-            exchange.link = None
+            exchange.abandon_link()
             exchange.is_retry = True
             self.nursery.start_soon(self._connect_and_start, exchange)
         else:
@@ -141,6 +141,9 @@ class MigrateConnections:
                 self._count_idle()
             else:
                 self._abort(link)
+                exchange.abandon_link()
+        if unanswered := exchange.unanswered:
+            self.server.keys_in_flight.doubt(exchange.request, unanswered)
         error = str(failed) if failed is not None else exchange.error_text
         self.server.keys_in_flight.finish(exchange.request, exchange.restored, error)
 

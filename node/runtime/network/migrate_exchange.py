@@ -13,6 +13,9 @@ A connection may break after the target has stored keys but before it confirms t
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
 keys are resent once on a new connection, while writes to them are still blocked. A key that already exists on
 the target counts as restored if it has the value that was sent.
+
+A tombstone (`cluster/doubt_log.py`) travels as a RESTORE that has already expired. That deletes the key on
+any server, and unlike DEL it is among the commands that a user for migrations is allowed.
 """
 
 from __future__ import annotations
@@ -63,6 +66,12 @@ class _Batch(NamedTuple):
     """Whether the command is RESTORE-KEYS."""
 
 
+class _Deletion(NamedTuple):
+    """The command for a tombstone."""
+
+    key: bytes
+
+
 class _ValueCheck(NamedTuple):
     """A DUMP that fetches the target's value of a key that it rejected."""
 
@@ -106,7 +115,7 @@ class Exchange:
         """The keys the target has confirmed."""
         self._error: str | None = None
         self._unsent = memoryview(b"")
-        self._awaited: deque[_Batch | _ValueCheck | _Control] = deque()
+        self._awaited: deque[_Batch | _Deletion | _ValueCheck | _Control] = deque()
         """One entry for each outstanding reply."""
         self._refused: list[MovingKey] = []
         """The keys of rejected batches, to be resent one by one."""
@@ -118,6 +127,16 @@ class Exchange:
         """Whether AUTH or SELECT failed. Keys stored after that may be in the wrong database."""
         self.is_retry = False
         """Whether an earlier connection broke, so that the target may have keys it did not confirm."""
+        self._maybe_stored: set[bytes] = set(request.names) if request.is_repeat else set()
+        """The keys that the target's shard was sent, and for which no reply has come."""
+
+    @property
+    def unanswered(self) -> list[bytes]:
+        """The keys that the target may have stored, but has not confirmed."""
+        if not self._maybe_stored:
+            return []
+        keys = self._maybe_stored.difference(self.restored)
+        return [key for key in self.request.names if key in keys]
 
     @property
     def has_unsent(self) -> bool:
@@ -179,6 +198,13 @@ class Exchange:
             self._send(self._encode_checks(present))
         self.deadline = self._clock() + self.timeout_seconds
 
+    def abandon_link(self) -> None:
+        """Give up the replies that the current connection still owes."""
+        self.link = None
+        for sent in self._awaited:
+            if isinstance(sent, _Batch):
+                self._maybe_stored.update(moving.key for moving in sent.keys)
+
     def timeout_error(self) -> TargetFailed:
         return TargetFailed(WRITE_ERROR if self._unsent else READ_ERROR)
 
@@ -193,12 +219,24 @@ class Exchange:
         assert self.link is not None
         self._has_sent_keys, done, request = True, set(self.restored), self.request
         keys = [moving for moving in request.keys if moving.key not in done]
-        return list(self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys))
+        commands = list(
+            self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys)
+        )
+        return commands + [self._encode_deletion(key) for key in request.tombstones if key not in done]
+
+    @property
+    def _restore_command(self) -> bytes:
+        assert self.link is not None
+        return b"RESTORE-ASKING" if self.is_cluster and not self.link.is_plain_port else b"RESTORE"
+
+    def _encode_deletion(self, key: bytes) -> bytes:
+        self._awaited.append(_Deletion(key))
+        return encode_command((self._restore_command, key, b"1", dump(b""), b"REPLACE", b"ABSTTL"))
 
     def _encode_singly(self, keys: Sequence[MovingKey]) -> Iterable[bytes]:
         """Encode one command per key. Targets other than Shoal get RESTORE, which every version has."""
         assert self.link is not None
-        command = b"RESTORE-ASKING" if self.is_cluster and not self.link.is_plain_port else b"RESTORE"
+        command = self._restore_command
         for_valkey, replace = self.link.reads_valkey_form, self.request.replace
         for moving in keys:
             self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
@@ -271,6 +309,11 @@ class Exchange:
         elif isinstance(sent, _Batch):
             if not self._setup_failed:
                 self.restored += [moving.key for moving in sent.keys]
+        elif isinstance(sent, _Deletion) and is_error:
+            self._error = self._error or str(reply)
+        elif isinstance(sent, _Deletion):
+            if not self._setup_failed:
+                self.restored.append(sent.key)
         elif is_error and sent is not _Control.ASKING:  # a target without cluster mode needs none
             self._error = self._error or str(reply)
             self._setup_failed = True
@@ -307,5 +350,7 @@ class Exchange:
             arrived = False
         if arrived:
             self.restored.append(check.moving.key)
-        else:
-            self._error = self._error or check.refusal
+            return
+        self._error = self._error or check.refusal
+        if isinstance(reply, bytes):
+            self._maybe_stored.discard(check.moving.key)  # that value is the target's own

@@ -357,7 +357,8 @@ class BlockedOnKeys:
         if is_ours and slot not in view.migrating:
             return SERVE
         keys = [key, *wait.keys] if wait.destination is None else [key, *wait.keys, wait.destination]
-        present = {each for each in keys if database.peek(each) is not None}
+        in_doubt = self._context.keys_in_doubt
+        present = {each for each in keys if database.peek(each) is not None or each in in_doubt}
         self._propagate()
         request = Request(
             keys,

@@ -3,7 +3,8 @@
 - `cluster_mode` feeds events to the state machine and applies its effects to the server. Start there.
 - `served_slots` maintains the table of slots that the compiled dispatcher reads.
 - `settings` turns directives into the state machine's settings.
-- `migrate` is the source's side of MIGRATE. `imported_keys` and `import_replies` are the target's.
+- `migrate` and `doubt_log` are the source's side of MIGRATE.
+- `imported_keys` and `import_replies` are the target's.
 - `home_slots` and `slot_releases` check and answer CLUSTER SETSLOT.
 - `replica_links`, `loading_replicas`, `trial_login` and `host_problems` observe what the machine cannot.
 - `layout_steps` performs the migrations and resets that the layout controller plans.

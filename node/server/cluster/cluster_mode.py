@@ -58,13 +58,13 @@ from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
 from shoal.cluster.state.context import message_type
 from shoal.cluster.state.drain_records import Drain
 from shoal.cluster.state.view import ClusterView
-from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.ancestry import format_segments
 from shoal.node.resp.replies import OK, CommandError, Encodable, Reply, Status
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.clients.postponed import PostponedCommands
 from shoal.node.server.clients.pubsub import PubSub
+from shoal.node.server.cluster.doubt_log import tombstones
 from shoal.node.server.cluster.home_slots import check_no_database_stays
 from shoal.node.server.cluster.host_problems import HostProblems
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas
@@ -77,7 +77,6 @@ from shoal.node.server.cluster.single_shard.sentinel_failover import answer_fail
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
-from shoal.node.server.config.config import Config
 from shoal.node.server.obligations import Obligations
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication import open_slot_encoding
@@ -96,13 +95,15 @@ _VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 class KeyCounts:
     """The state machine's view of the dataset."""
 
-    def __init__(self, keyspace: Keyspace, config: Config, replication: Replication) -> None:
-        self._keyspace = keyspace
-        self._config = config
+    def __init__(self, context: ServerContext, replication: Replication) -> None:
+        self._context = context
+        self._keyspace = context.keyspace
+        self._config = context.config
         self._replication = replication
 
     def count_keys_in_slot(self, slot: int) -> int:
-        return sum(database.count_belonging(slot) for database in self._keyspace.databases)
+        stored = sum(database.count_belonging(slot) for database in self._keyspace.databases)
+        return stored + len(tombstones(self._context, slot))
 
     def is_empty(self) -> bool:
         return not len(self._keyspace)
@@ -192,6 +193,8 @@ class ClusterMode:
         self.take_layout_step: Callable[[ExportSlots | LeaveCluster], None] = lambda effect: None
         self.topology_watchers: list[Callable[[], None]] = []
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
+        self.on_promotion: Callable[[str], None] = lambda predecessor: None
+        """Called with the ID of the primary that this node has just replaced."""
         context.cluster = self.machine
         self.update_gates()
 
@@ -403,8 +406,7 @@ class ClusterMode:
             case TopologyChanged() | ClusterStateChanged():
                 self._follow_topology()
             case BecomePrimary():
-                self._primary_id = None
-                self._replication.become_primary()
+                self._become_primary()
             case FollowPrimary(node, host, port):
                 self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
@@ -430,6 +432,13 @@ class ClusterMode:
                 answer_failover(self._blocked_on_keys.clients, error)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
+
+    def _become_primary(self) -> None:
+        predecessor = self._primary_id
+        self._primary_id = None
+        self._replication.become_primary()
+        if predecessor is not None:
+            self.on_promotion(predecessor)
 
     def _pause_writes(self, until_ms: int) -> None:
         """Pause for a manual failover, as far as the running migrations allow. Each tick asks again."""

@@ -10,6 +10,8 @@ A manual failover or a shutdown lets it finish first (`obligations.py`). Two fai
   must match the new primary's: a key that we deleted by ourselves would be missing after our next promotion.
 - The target was failed over. Its successor may lack keys that the target stored while it was cut off, so we
   send them to the successor too.
+
+Keys for which the target has not answered stay here, and may be there as well (`doubt_log.py`).
 """
 
 from __future__ import annotations
@@ -22,9 +24,10 @@ from shoal.cluster.addressing import Addressing
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.hashes import ExpiringHash
-from shoal.node.resp.replies import OK, CommandError
+from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
+from shoal.node.server.cluster.doubt_log import DoubtLog
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
@@ -37,6 +40,7 @@ CONNECT_ERROR = "IOERR error or timeout connecting to the client"
 WRITE_ERROR = "IOERR error or timeout writing to target instance"
 READ_ERROR = "IOERR error or timeout reading from target instance"
 FAILOVER_ERROR = "IOERR a failover began meanwhile: the keys were sent, but not deleted here"
+NO_KEY = Status(b"NOKEY")
 
 
 def migration_target(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
@@ -83,11 +87,13 @@ class KeysInFlight:
         runner: CommandRunner,
         blocked: BlockedClients,
         blocked_on_keys: BlockedOnKeys,
+        doubt_log: DoubtLog,
     ) -> None:
         self._context = context
         self._runner = runner
         self._blocked = blocked
         self._blocked_on_keys = blocked_on_keys
+        self._doubt_log = doubt_log
         self._protected: set[int] = set()
         """The `id` of each request whose keys are protected. Two of them never share a key."""
 
@@ -130,7 +136,7 @@ class KeysInFlight:
         """The replica that has replaced the target, if there is one."""
         if self._context.cluster is None or request.towards is None:
             return None
-        target = self._context.cluster.view.migrating.get(key_slot(request.keys[0].key))
+        target = self._context.cluster.view.migrating.get(key_slot(request.names[0]))
         return None if target is request.towards else target
 
     def _send_again(self, request: MigrateKeys, successor: Node) -> None:
@@ -152,6 +158,11 @@ class KeysInFlight:
         if gone:
             self._runner.propagation.record_deletion(database.index, *gone)
 
+    def doubt(self, request: MigrateKeys, unanswered: Sequence[bytes]) -> None:
+        """Record keys that the target may have stored without confirming them. Call this before `finish`."""
+        if request.moves_slot and self.is_held(request):
+            self._doubt_log.add(unanswered)
+
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
         database = request.session.db
@@ -166,10 +177,14 @@ class KeysInFlight:
         if should_delete and not held:
             error = error or FAILOVER_ERROR
         elif should_delete:
+            if request.moves_slot:
+                self._doubt_log.settle(restored)
             self._delete(database, restored)
         entry = request.session.last_entry
         assert entry is not None
-        reply = OK if error is None else self._runner.failed(entry, CommandError(error))
+        reply: Reply = OK if request.keys else NO_KEY
+        if error is not None:
+            reply = self._runner.failed(entry, CommandError(error))
         self._runner.finish_blocked(request.session, reply)
         for session in self._blocked.waiting_for(BlockReason.MIGRATE):
             self._blocked.unblock(session)

@@ -8,8 +8,8 @@ from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
-from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.cluster.migrate import migration_target, peer_address_for
+from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
+from shoal.node.server.cluster.migrate import NO_KEY, migration_target, peer_address_for
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.effects import MigrateKeys
@@ -106,7 +106,7 @@ def migrate(
     target_database = require_integer(destination)
     timeout_ms = require_integer(timeout)
     if not keys:
-        return Status(b"NOKEY")
+        return NO_KEY
     database = session.db
     slot = database.slot_of(keys[0])
     existing = (
@@ -114,8 +114,10 @@ def migrate(
         if session.is_clustered and not session.server.gates.serves_any_slot  # all keys are in one slot
         else [(key, value) for key in keys if (value := database.peek(key)) is not None]
     )
-    if not existing:
-        return Status(b"NOKEY")
+    moves_slot = not (copy or database.index or target_database) and _is_migrating(session, slot)
+    tombstones = _tombstones_among(session, keys) if moves_slot else ()
+    if not (existing or tombstones):
+        return NO_KEY
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
     target_host, target_port = peer_address_for(session.server.context, slot, target_host, target_port)
     towards = migration_target(session.server.context, slot, target_host, target_port)
@@ -130,10 +132,25 @@ def migrate(
         replace=replace,
         credentials=credentials,
         towards=towards,
+        moves_slot=moves_slot,
+        tombstones=tombstones,
     )
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     session.server.keys_in_flight.begin(request)
     return NO_REPLY
+
+
+def _is_migrating(session: ServerSession, slot: int) -> bool:
+    cluster = session.server.context.cluster
+    return cluster is not None and slot in cluster.view.migrating
+
+
+def _tombstones_among(session: ServerSession, keys: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return those keys that are in doubt and no longer exist."""
+    in_doubt = session.server.context.keys_in_doubt
+    if not in_doubt.by_slot:
+        return ()
+    return tuple(key for key in keys if key in in_doubt and session.db.peek(key) is None)
 
 
 def _parse_options(

@@ -23,6 +23,7 @@ from shoal.node.replication.psync_client import (
 )
 from shoal.node.replication.timeline import STAMP, parse_timeline
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.cluster import doubt_log
 from shoal.node.server.cluster.single_shard.outside_primary import check_may_follow
 from shoal.node.server.cluster.single_shard.sentinel_view import known_view
 from shoal.node.server.replication import marker_log, provenance
@@ -263,6 +264,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
             session.server.pop_log.apply(value)
             return NO_REPLY
         if name == b"getack":
+            if session.is_replay and value.startswith(doubt_log.PREFIXES):
+                session.server.doubt_log.apply(value)
             if session.is_replay and value.startswith(marker_log.PREFIX):
                 replication.markers.apply(value)
             if session.is_replay and value.startswith(provenance.PREFIX):

@@ -31,6 +31,7 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
     fields, history = basic_fields(context.keyspace) | marker_fields(stream.marker), stream.history
     fields |= context.pops.snapshot_fields()
+    fields |= context.keys_in_doubt.snapshot_fields()
     fields |= provenance_fields(context, history)
     if history.backlog is not None:
         fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)

@@ -110,7 +110,13 @@ class ScriptChecks:
             home_slot=home_slot,
         )
         database = self._session.db
-        decision = route(request, cluster.view, cluster.settings, lambda key: database.peek(key) is not None)
+        in_doubt = self._context.keys_in_doubt
+        decision = route(
+            request,
+            cluster.view,
+            cluster.settings,
+            lambda key: database.peek(key) is not None or key in in_doubt,
+        )
         if decision is Refusal.DOWN_FOR_WRITES:
             raise CommandError(
                 "ERR Script attempted to execute a write command while the cluster is down and readonly"

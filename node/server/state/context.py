@@ -21,6 +21,7 @@ from shoal.node.server.state.disk_watch import DiskWatch
 from shoal.node.server.state.effects import CloseSession, ServerEffect
 from shoal.node.server.state.gates import Gate, Gates
 from shoal.node.server.state.host import Host, NoHost
+from shoal.node.server.state.keys_in_doubt import KeysInDoubt
 from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
@@ -68,6 +69,7 @@ class ServerContext:
         self.datasets_received = 0
         """How often a full sync has replaced the dataset."""
         self.pops = RememberedPops()
+        self.keys_in_doubt = KeysInDoubt()
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(gates, config, self.keyspace)
         self.statistics = Statistics()

@@ -220,10 +220,14 @@ class MigrateKeys:
     """The node at this address, if the keys' slot is migrating to it."""
     is_repeat: bool = False
     """Whether that node has replaced an earlier target, from which it may have the keys."""
+    moves_slot: bool = False
+    """Whether the keys leave with their slot, so that clients will be redirected for them."""
+    tombstones: tuple[bytes, ...] = ()
+    """Further keys, which no longer exist here and are to be deleted on the target."""
 
     @property
     def names(self) -> list[bytes]:
-        return [moving.key for moving in self.keys]
+        return [moving.key for moving in self.keys] + list(self.tombstones)
 
 
 class PeerTaskEffect:

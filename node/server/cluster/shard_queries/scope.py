@@ -14,6 +14,7 @@ from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.dataset.database import Database
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.cluster.doubt_log import tombstones
 from shoal.node.server.state.context import ServerContext
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -93,7 +94,11 @@ class Scope:
         database = context.keyspace.databases[0]
         covered = self.covered(context)
         open_slots: list[Reply] = [
-            [slot, view.migrating[slot].id.encode(), list(database.keys_in_slot(slot))]
+            [
+                slot,
+                view.migrating[slot].id.encode(),
+                [*database.keys_in_slot(slot), *tombstones(context, slot)],
+            ]
             for slot in slots_of(covered & view.migrating_bits)
         ]
         return [bits_to_bitmap(covered), open_slots, part() if covered else None]

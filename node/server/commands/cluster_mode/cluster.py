@@ -12,6 +12,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
+from shoal.node.server.cluster.doubt_log import tombstones
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
@@ -182,7 +183,7 @@ def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
         raise CommandError("ERR Invalid slot")
     if cluster.hidden_slots >> number & 1:
         return 0
-    return session.db.count_in_slot(number)
+    return session.db.count_in_slot(number) + len(_tombstones(session, number))
 
 
 def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> Reply:
@@ -195,8 +196,15 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     if cluster.hidden_slots >> number & 1:
         return []
     _cursor, keys = session.db.scan_slot(number, 0, limit)
+    if len(keys) < limit:
+        keys += _tombstones(session, number)
     del keys[limit:]
     return keys
+
+
+def _tombstones(session: ServerSession, slot: int) -> list[bytes]:
+    """Return the deleted keys that a tool must migrate too."""
+    return [] if session.db.index else tombstones(session.server.context, slot)
 
 
 # --- routing flags of a connection ---------------------------------------------------------------------

@@ -23,6 +23,7 @@ from shoal.node.persistence.dump_payload import (
 )
 from shoal.node.persistence.restore_keys_payload import unpack
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.cluster.doubt_log import may_be_outdated
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.leaving_keys import check_none_leaving
 
@@ -65,6 +66,8 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
     existing = [key for key in values if database.peek(key) is not None]
     arrivals = session.server.imported_keys
     if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):
+        raise CommandError(BUSY_KEY)
+    if not arriving.replace and may_be_outdated(session.server.context, slot, values):
         raise CommandError(BUSY_KEY)
     require_room(session, values, sum(map(len, args)))
     for key in existing:

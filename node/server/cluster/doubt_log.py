@@ -1,0 +1,133 @@
+"""Keeps a source from revealing the copy that an unanswered MIGRATE may have left on its target.
+
+How it arises: the target stores a key, but its reply is late or never comes. The source keeps the key, and
+clients go on using it there.
+Why it matters: once a client has deleted the key, or popped its last element, ASK would lead to the old copy.
+The rule: such a key is *in doubt* until a later MIGRATE of it is answered. Until then the source serves it,
+even if it does not exist. A deleted one is a *tombstone*. While its slot is migrating, it is listed, counted
+and moved like a key, and moving it deletes the target's copy. No write waits for the target.
+Why it ends: every tool migrates what CLUSTER GETKEYSINSLOT lists until nothing is left.
+
+Each change is an argument of REPLCONF GETACK in the replication stream and the AOF, and a snapshot has the
+whole set in an auxiliary field. Other servers ignore both.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from shoal.cluster.effects import Level
+from shoal.node.resp.writer import encode_command
+from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.keys_in_doubt import FIELD, format_keys, parse_keys
+from shoal.node.server.writes.propagation import Propagation
+
+IN_DOUBT = b"in-doubt="
+SETTLED = b"settled="
+PREFIXES = (IN_DOUBT, SETTLED)
+
+
+def tombstones(context: ServerContext, slot: int) -> list[bytes]:
+    """Return the deleted keys that must be migrated before a migrating slot is empty."""
+    keys = context.keys_in_doubt.by_slot.get(slot)
+    if not keys or context.cluster is None or slot not in context.cluster.view.migrating:
+        return []
+    database = context.keyspace.databases[0]
+    return [key for key in keys if database.stored(key) is None]
+
+
+def may_be_outdated(context: ServerContext, slot: int, arriving: Iterable[bytes]) -> bool:
+    """Whether any arriving key is in doubt in a slot of this node, as when an aborted move is undone."""
+    keys = context.keys_in_doubt.by_slot.get(slot)
+    if not keys or context.cluster is None:
+        return False
+    view = context.cluster.view
+    return view.slot_owner[slot] is view.myself and not keys.keys().isdisjoint(arriving)
+
+
+def _command(argument: bytes) -> tuple[bytes, ...]:
+    return b"REPLCONF", b"GETACK", argument
+
+
+class DoubtLog:
+    """Changes `ServerContext.keys_in_doubt`, and keeps the replicas and the files in step with it."""
+
+    def __init__(self, context: ServerContext, propagation: Propagation, aof: AofState) -> None:
+        self._context = context
+        self._propagation = propagation
+        self._aof = aof
+        self._keys = context.keys_in_doubt
+
+    # --- on a primary ------------------------------------------------------------------------------
+
+    def add(self, keys: Sequence[bytes]) -> None:
+        """Record that the target may have these keys."""
+        self._write(IN_DOUBT, keys)
+
+    def settle(self, keys: Iterable[bytes]) -> None:
+        """End the doubt about these keys.
+
+        Call this before their deletion is propagated. If the replication stream or the AOF were cut in
+        between, a key that has moved would otherwise become a tombstone.
+        """
+        if self._keys.by_slot:
+            self._write(SETTLED, [key for key in keys if key in self._keys])
+
+    def forget_lost_slots(self) -> None:
+        """Settle the keys of slots that have left in another way, for example atomically."""
+        cluster = self._context.cluster
+        gates = self._context.gates
+        if not self._keys.by_slot or cluster is None:
+            return
+        myself = cluster.view.myself
+        if not (myself.is_primary and gates.is_primary) or gates.pause.until_ms or gates.loading:
+            return
+        for slot, keys in list(self._keys.by_slot.items()):
+            if cluster.view.slot_owner[slot] is not myself:
+                self.settle(keys)
+
+    def take_over(self, predecessor: str) -> None:
+        """After a promotion, confirm the set under this node's ID, or drop it if it may be outdated.
+
+        A predecessor that has never confirmed it runs another server or an older release. It may have moved
+        these keys without settling them, and their tombstones would delete the only copies.
+        """
+        self._write(IN_DOUBT if self._keys.author == predecessor else SETTLED, self._keys.all())
+
+    def _write(self, prefix: bytes, keys: Sequence[bytes]) -> None:
+        if keys and self._context.cluster is not None:
+            argument = prefix + format_keys(self._context.cluster.view.myself.id, keys)
+            self.apply(argument)
+            self._propagation.send_to_replicas([_command(argument)])
+
+    # --- from the primary and the files ------------------------------------------------------------
+
+    def apply(self, argument: bytes) -> None:
+        """Make a change, and append it to the AOF."""
+        self._change(argument)
+        self._propagation.flush()
+        if self._aof.is_recording:
+            self._aof.pending.append(encode_command(_command(argument)))
+
+    def load(self, auxiliary: Mapping[bytes, bytes]) -> None:
+        """Take the set of a snapshot that has replaced the dataset."""
+        self._keys.by_slot.clear()
+        if FIELD in auxiliary:
+            self._change(IN_DOUBT + auxiliary[FIELD])
+
+    def commands(self) -> bytes:
+        """Return the set, for an AOF without an RDB preamble."""
+        text = self._keys.snapshot_fields().get(FIELD)
+        return b"" if text is None else encode_command(_command(IN_DOUBT + text))
+
+    def _change(self, argument: bytes) -> None:
+        try:
+            self._keys.author, keys = parse_keys(argument.partition(b"=")[2])
+        except ValueError:
+            self._context.log(Level.WARNING, "Ignoring a malformed list of keys in doubt.")
+            return
+        if argument.startswith(IN_DOUBT):
+            self._keys.add(keys)
+        else:
+            self._keys.discard(keys)
