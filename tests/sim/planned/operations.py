@@ -43,7 +43,8 @@ INTERRUPT_SHARE = 0.2
 LATE_SHARE = 0.35
 ELECTION_MS = 4000
 TOOL_PATIENCE_MS = 20_000
-MIGRATE_TIMEOUT_MS = 60_000
+MIGRATE_OPTIONS = ((1, 20), (10, 60_000))
+"""Batch sizes and timeouts. The short timeout expires while a target waits for its replica."""
 
 Nodes = Sequence[Node]
 
@@ -304,7 +305,7 @@ class Operator:
 
     def _move_like_redis_cli(self, source: Node, target: Node, slots: Sequence[int]) -> Script:
         """The commands of `redis-cli --cluster reshard`, which stops at the first error."""
-        batch_size = self._rng.choice([1, 10])
+        batch_size, timeout_ms = self._rng.choice(MIGRATE_OPTIONS)
         others = [node for node in self._cluster.primaries if node not in (source, target)]
         self._cluster.record("redis-cli --cluster reshard")
         for slot in slots:
@@ -312,7 +313,7 @@ class Operator:
             yield source, ("CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
             while keys := (yield source, ("CLUSTER", "GETKEYSINSLOT", slot, 1000)):
                 batch = sorted(keys)[:batch_size]  # the node's order depends on Python's hash seed
-                yield source, ("MIGRATE", *target.address, "", 0, MIGRATE_TIMEOUT_MS, "KEYS", *batch)
+                yield source, ("MIGRATE", *target.address, "", 0, timeout_ms, "KEYS", *batch)
             for node in (target, source, *others):
                 if node is source and not source.view.myself.is_primary:
                     continue  # it has followed its last slot, and redis-cli ignores its error
