@@ -7,6 +7,7 @@ from copy import deepcopy
 import pytest
 
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.replication.positions import RECORD_EVERY_MS
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT, Node
 from tests.sim.nodes.tool import run_tool
@@ -134,7 +135,17 @@ def test_a_replica_reports_what_its_restarted_primary_lacks(has_aof, lost):
     assert shard.reports(shard.replica) == ([FIVE_WRITES] if lost else [])
 
 
-def test_a_replica_reports_all_keys_if_its_primary_has_begun_anew():
+def test_a_last_write_that_changes_no_key_is_no_loss_after_a_clean_stop():
+    shard = Shard(appendonly=True)
+    shard.ask(shard.primary, "FLUSHALL")
+    shard.run(RECORD_EVERY_MS + 2000)
+    shard.ask(shard.primary, "FLUSHALL")
+    shard.stop(shard.primary)
+    shard.take_over()
+    assert shard.reports(shard.primary) == []
+
+
+def test_a_replica_reports_all_keys_if_its_primary_has_started_over():
     shard = Shard(save=[(900, 1)])
     shard.stop(shard.replica)
     shard.primary.kill()
