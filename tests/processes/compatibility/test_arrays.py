@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import hiredis
@@ -12,6 +10,7 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from tests import peers
+from tests.processes import local_cluster
 from tests.processes.compatibility.servers import PROGRAMS, REAL
 from tests.processes.compatibility.transfers import (
     catch_up,
@@ -44,8 +43,7 @@ def contents(node: Node) -> list[object]:
 
 
 def shoal(*arguments: object) -> str:
-    command = [sys.executable, "-m", "shoal", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = local_cluster.shoal(*arguments)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
