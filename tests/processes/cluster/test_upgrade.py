@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -12,10 +13,23 @@ from shoal.cluster.state.fencing_table import FencingTable, parse_fencing_table
 from shoal.cluster.voters.compaction import MAX_MIGRATIONS
 from tests.processes.cluster.write_load import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
-from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
+from tests.processes.nodes import SHOAL, Node, form_cluster, running_node, wait_until
 from tests.processes.releases import unpack_server
 
 pytestmark = pytest.mark.processes
+
+
+def install(commit: str, home: Path) -> tuple[str, ...]:
+    """Return the command of a release whose bytecode is cached. Else all nodes would compile it at once."""
+    command = unpack_server(commit, home)
+    with running_node(home / "first start", "--cluster-enabled", "yes", command=command):
+        return command
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
+    """The command of 0.4."""
+    return install("81a858dc", tmp_path_factory.mktemp("release"))
 
 
 def keepers(nodes: Sequence[Node]) -> set[str]:
@@ -49,7 +63,7 @@ def restart(node: Node, command: tuple[str, ...]) -> None:
 
 
 def test_an_upgrade_loses_no_write_and_then_a_spare_replaces_a_lost_node(tmp_path):
-    released = unpack_server("8cb61e9f", tmp_path)
+    released = install("8cb61e9f", tmp_path)
     with running_fleet(tmp_path, 3, 1, *DURABLE, spares=1, command=released) as nodes:
         assert "cluster_keepers" not in nodes[0].cluster_info()
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
@@ -80,8 +94,7 @@ def test_an_upgrade_loses_no_write_and_then_a_spare_replaces_a_lost_node(tmp_pat
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
 
 
-def test_the_record_of_0_4_stays_in_force_through_an_upgrade_with_migrations(tmp_path):
-    released = unpack_server("81a858dc", tmp_path)
+def test_the_record_of_0_4_stays_in_force_through_an_upgrade_with_migrations(tmp_path, released):
     with running_fleet(tmp_path, 3, 1, *DURABLE, command=released) as nodes:
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
         # Shard by shard, so that slots move between the releases in both directions.
@@ -102,8 +115,9 @@ def test_the_record_of_0_4_stays_in_force_through_an_upgrade_with_migrations(tmp
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
 
 
-def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_of_the_manual(tmp_path):
-    released = unpack_server("81a858dc", tmp_path)
+def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_of_the_manual(
+    tmp_path, released
+):
     directives = ("--cluster-enabled", "yes", "--save", "", "--repl-diskless-sync-delay", "0")
     nodes = [Node(tmp_path / str(number), directives=directives, command=released) for number in range(4)]
     values = {number: b"%d" % number for number in range(100)}
@@ -129,7 +143,7 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
             assert client.mget_nonatomic(list(values)) == list(values.values())
 
 
-def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(tmp_path):
+def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(tmp_path, released):
     def record_of(node: Node) -> FencingTable:
         words = (node.directory / "nodes.conf").read_text().split()
         return parse_fencing_table(words[words.index("clusterRecord") + 1])
@@ -138,7 +152,6 @@ def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(
         restart(node, command)
         wait_until(lambda: is_formed(nodes) and primaries_keep_the_record(nodes), "the node is back")
 
-    released = unpack_server("81a858dc", tmp_path)
     with running_fleet(tmp_path, 3, 0) as nodes:
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
         source, target = (owner_of(slot, nodes, nodes[0]) for slot in (0, 8000))
