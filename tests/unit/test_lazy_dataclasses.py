@@ -45,6 +45,23 @@ def define(module, **options):
     return Point
 
 
+def define_simple(module, **options):
+    """Without a default factory, the constructor does not come from the standard library."""
+
+    @module.dataclass(slots=True, **options)
+    class Point:
+        unit: ClassVar[str] = "mm"
+        x: int
+        y: int = 2
+        tags: tuple = ()
+
+        def __post_init__(self):
+            if self.x < 0:
+                raise ValueError("negative")
+
+    return Point
+
+
 def outcome(use, cls):
     try:
         return use(cls)
@@ -54,14 +71,16 @@ def outcome(use, cls):
 
 @pytest.mark.parametrize("options", [{}, {"frozen": True}, {"eq": False}, {"kw_only": True}], ids=str)
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
-def test_the_first_and_second_use_match_the_standard_library(use, options):
+@pytest.mark.parametrize("define", [define, define_simple])
+def test_the_first_and_second_use_match_the_standard_library(define, use, options):
     lazy, standard = define(lazy_dataclasses, **options), define(dataclasses, **options)
     assert outcome(use, lazy) == outcome(use, lazy) == outcome(use, standard)
 
 
 @pytest.mark.parametrize("frozen", [False, True])
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
-def test_inherited_fields_match_the_standard_library(use, frozen):
+@pytest.mark.parametrize("define", [define, define_simple])
+def test_inherited_fields_match_the_standard_library(define, use, frozen):
     def define_child(module):
         @module.dataclass(slots=True, frozen=frozen)
         class Child(define(module, frozen=frozen)):
@@ -84,6 +103,7 @@ def test_a_class_keeps_its_own_methods():
     assert repr(decorate(type("Named", (), {"__repr__": lambda self: "own"}))()) == "own"
 
 
-def test_the_first_use_leaves_no_cyclic_garbage():
+@pytest.mark.parametrize("define", [define, define_simple])
+def test_the_first_use_leaves_no_cyclic_garbage(define):
     cls = define(lazy_dataclasses, frozen=True)
     assert cyclic_garbage(lambda: repr({cls(1), cls(1)})) == set()
