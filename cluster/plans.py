@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from heapq import heapify, heapreplace
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import TYPE_CHECKING
 
 from shoal.cluster.slots import SLOT_COUNT
@@ -42,13 +41,21 @@ def apportion(total: int, weights: Sequence[Fraction | int]) -> list[int]:
 
 
 def level(sizes: Sequence[int], total: int) -> list[int]:
-    """Bring the sum to `total`, by taking only from the largest, or by adding only to the smallest."""
-    sign = 1 if total >= sum(sizes) else -1
-    heap = [(sign * size, index) for index, size in enumerate(sizes)]
-    heapify(heap)
-    for _ in range(abs(total - sum(sizes))):
-        heapreplace(heap, (heap[0][0] + 1, heap[0][1]))
-    return [sign * size for size, _ in sorted(heap, key=lambda entry: entry[1])]
+    """Bring the sum to `total`, by taking only from the largest, or by adding only to the smallest.
+
+    Of equal sizes, the first changes first.
+    """
+    missing = total - sum(sizes)
+    if missing < 0:
+        return [-size for size in level([-size for size in sizes], -total)]
+    # For each count, the mean of that many smallest sizes if they got all that is missing.
+    means = [(subtotal + missing) // count for count, subtotal in enumerate(accumulate(sorted(sizes)), 1)]
+    floor = min(means, default=0)
+    leveled = [max(size, floor) for size in sizes]
+    lowest = [index for index, size in enumerate(leveled) if size == floor]
+    for index in lowest[: total - sum(leveled)]:
+        leveled[index] += 1
+    return leveled
 
 
 def plan_moves(slots: Mapping[str, Sequence[int]], surplus: Mapping[str, int]) -> list[Move]:
@@ -58,13 +65,14 @@ def plan_moves(slots: Mapping[str, Sequence[int]], surplus: Mapping[str, int]) -
     """
     left = dict(surplus)
     order = deque(sorted(left, key=left.__getitem__))
-    spare = {node: deque(sorted(slots[node])) for node in slots}
+    spare = {node: sorted(slots[node]) for node in slots}
     moves: list[Move] = []
     while order and left[order[0]] < 0 < left[order[-1]]:
         target = order[0]
         source = order[-1]
         count = min(-left[target], left[source])
-        moves.append(Move(source, target, tuple(spare[source].popleft() for _ in range(count))))
+        moves.append(Move(source, target, tuple(spare[source][:count])))
+        del spare[source][:count]
         left[target] += count
         left[source] -= count
         if not left[target]:

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from shoal.cluster.layout.planning.inventory import Group, Inventory
 from shoal.cluster.layout.planning.steps import Action, Obstacle, Step
 from shoal.cluster.plans import level, plan_moves
-from shoal.cluster.slot_sets import bits_of, slots_of
+from shoal.cluster.slot_sets import bits_of, ranges_of
 from shoal.cluster.slots import SLOT_COUNT
 
 BATCH_SLOTS = 512
@@ -59,7 +59,7 @@ def steps(
     if next_shard is not None and min(surplus.values()) >= 0:
         groups[next_shard.primary.id] = next_shard
         surplus[next_shard.primary.id] = -(SLOT_COUNT // inventory.layout.shards)
-    sources = {node: list(slots_of(group.slots)) for node, group in groups.items() if surplus[node] > 0}
+    sources = {node: _slot_list(group) for node, group in groups.items() if surplus[node] > 0}
     moves = plan_moves(sources, surplus)
     if not moves and len(inventory.shards) == inventory.layout.shards:
         yield Step(Action.FINISH)
@@ -77,6 +77,13 @@ def steps(
         elif target is next_shard:
             new_shard = target.shard_id
         yield Step(Action.MIGRATE, move.source, move.target, bits_of(move.slots[:BATCH_SLOTS]), new_shard)
+
+
+def _slot_list(group: Group) -> list[int]:
+    slots: list[int] = []
+    for first, last in ranges_of(group.slots):
+        slots += range(first, last + 1)
+    return slots
 
 
 def shards_that_would_evict(inventory: Inventory) -> list[Group]:
