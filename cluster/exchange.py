@@ -53,14 +53,20 @@ def send_status(
     """
     link = node.link
     change_key = status if change_key is None else change_key
-    if link is None or not link.connected or node.handshake:
-        return False
-    sent, sent_ms = link.sent_statuses.get(module, (None, 0))
-    if sent == change_key and context.now_ms < sent_ms + every_ms:
+    if link is None or not is_due(context, node, module, change_key, every_ms):
         return False
     link.sent_statuses[module] = change_key, context.now_ms
     context.send(link, Module(context.header(), module, kind, status.encode()))
     return True
+
+
+def is_due(context: Context, node: Node, module: int, change_key: object, every_ms: float) -> bool:
+    """Whether `node` can get a status, and its change key is new or `every_ms` has passed."""
+    link = node.link
+    if link is None or not link.connected or node.handshake:
+        return False
+    sent, sent_ms = link.sent_statuses.get(module, (None, 0))
+    return sent != change_key or context.now_ms >= sent_ms + every_ms
 
 
 def last_sent(node: Node, module: int) -> object:

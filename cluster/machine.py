@@ -21,6 +21,7 @@ To drive it:
 from __future__ import annotations
 
 from random import Random
+from typing import Final
 
 from shoal.cluster import admin, packets, quiescence
 from shoal.cluster.bus.messages import Header
@@ -125,6 +126,8 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms)
         if not view.myself.shard_id:
             view.myself.shard_id = f"{rng.getrandbits(160):040x}"
+        self.view: Final = view
+        """This node's view of the cluster. It is always the same object, so callers may keep a reference."""
         self._context = MachineContext(view, settings, rng, dataset)
         self._context.data_shard = data_shard
         self._fresh = saved is None
@@ -133,11 +136,6 @@ class ClusterMachine:
         _apply_settings(self._context)
 
     # Reading
-
-    @property
-    def view(self) -> ClusterView:
-        """This node's view of the cluster. It is always the same object, so callers may keep a reference."""
-        return self._context.view
 
     @property
     def settings(self) -> ClusterSettings:
@@ -351,10 +349,10 @@ class ClusterMachine:
         cluster_state.notice_suspension(context, self._ticker.last_cron_ms or now_ms)
         reply = None
         match event:
-            case Tick():
-                self._ticker.tick(event)
             case MessageReceived():
                 packets.receive(context, event)
+            case Tick():
+                self._ticker.tick(event)
             case ReplicationProgress():
                 own_progress.update(context, event)
             case Stopping():

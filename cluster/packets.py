@@ -108,6 +108,8 @@ def _on_other(
 ) -> None:
     """Pass any packet but a PING, PONG or MEET from a known node to its rule."""
     match event.message:
+        case Module() as module:
+            _on_module(context, sender, module, link)
         case Fail(_, node_id):
             failure_detection.receive_fail(context, sender, node_id)
         case Publish(_, messages, sharded):
@@ -125,20 +127,25 @@ def _on_other(
             manual_failover.take_over_if_safe(context, force=False)
         case ManualFailoverStart():
             manual_failover.receive_start(context, sender)
-        case Module() as module if module.module == term_state.MODULE_ID:
-            terms.receive(context, sender, module)
-        case Module() as module if module.module == voter_list.MODULE_ID:
-            reconfiguration.receive(context, sender, module, link)
-        case Module() as module if module.module == fencing_table.MODULE_ID:
-            fencing.receive(context, sender, module, link)
-        case Module() as module if module.module == compaction.MODULE_ID:
-            compaction.receive(sender, module)
-        case Module() as module if module.module == health.MODULE_ID:
-            _on_health_message(context, sender, module, link)
-        case Module() as module if module.module == layout_status.MODULE_ID:
-            statuses.receive(context, sender, module, link)
-        case Module() as module if module.module == drain_records.MODULE_ID:
-            drained_shards.receive(context, module.payload)
+
+
+def _on_module(context: MachineContext, sender: Node, message: Module, link: Link) -> None:
+    """Pass one of Shoal's own messages to its protocol, and ignore those of other modules."""
+    match message.module:
+        case term_state.MODULE_ID:
+            terms.receive(context, sender, message)
+        case voter_list.MODULE_ID:
+            reconfiguration.receive(context, sender, message, link)
+        case fencing_table.MODULE_ID:
+            fencing.receive(context, sender, message, link)
+        case compaction.MODULE_ID:
+            compaction.receive(sender, message)
+        case health.MODULE_ID:
+            _on_health_message(context, sender, message, link)
+        case layout_status.MODULE_ID:
+            statuses.receive(context, sender, message, link)
+        case drain_records.MODULE_ID:
+            drained_shards.receive(context, message.payload)
 
 
 def _on_health_message(context: MachineContext, sender: Node, message: Module, link: Link) -> None:

@@ -27,7 +27,10 @@ def is_majority(group: frozenset[str], ids: Collection[str]) -> bool:
 
 def is_joint_majority(groups: Iterable[frozenset[str]], ids: Collection[str]) -> bool:
     """Whether `ids` include a majority of each group."""
-    return all(is_majority(group, ids) for group in groups)
+    for group in groups:  # noqa: SIM110 (a generator would double the cost, after every event)
+        if not is_majority(group, ids):
+            return False
+    return True
 
 
 def can_reconfigure(

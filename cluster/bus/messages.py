@@ -3,14 +3,13 @@
 The state machine sees only these values; wire.py converts them to and from `RCmb` packets. Names follow the
 Redis Cluster specification, with "primary" for "master".
 
-Headers and gossip entries are named tuples, which are several times faster to build.
+Headers, gossip entries and extensions are named tuples, which are several times faster to build.
 """
 
 from __future__ import annotations
 
-from dataclasses import field
 from enum import IntEnum, IntFlag
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
@@ -33,7 +32,13 @@ class MessageType(IntEnum):
     PUBLISHSHARD = 10
 
 
-class NodeFlag(IntFlag):
+class _Flags(IntFlag):
+    """Flags with a faster `in`. Each packet is tested for a dozen, and few combinations occur."""
+
+    __contains__ = lru_cache(1024)(IntFlag.__contains__)
+
+
+class NodeFlag(_Flags):
     """The 16 bits of node flags in headers and gossip. Unknown bits are ignored."""
 
     NONE = 0
@@ -53,6 +58,7 @@ class NodeFlag(IntFlag):
 
 
 FAILING = NodeFlag.PFAIL | NodeFlag.FAIL
+_FAILING_BITS = int(FAILING)
 
 
 @cache
@@ -61,7 +67,7 @@ def node_flags(bits: int) -> NodeFlag:
     return NodeFlag(bits)
 
 
-class MessageFlag(IntFlag):
+class MessageFlag(_Flags):
     """The `mflags` of a header. The low byte is the first, and other servers use only that."""
 
     NONE = 0
@@ -132,7 +138,7 @@ class GossipEntry(NamedTuple):
 
     @property
     def is_failing(self) -> bool:
-        return bool(int(self.flags) & int(FAILING))  # `&` on the enum itself is three Python calls
+        return bool(int(self.flags) & _FAILING_BITS)  # `&` on the enum itself is three Python calls
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,8 +149,7 @@ class ForgottenNode:
     ttl_seconds: int
 
 
-@dataclass(frozen=True, slots=True)
-class Extensions:
+class Extensions(NamedTuple):
     """Optional parts of a PING, PONG or MEET. `None` means absent, which for a hostname means "clear it"."""
 
     hostname: str | None = None
@@ -153,6 +158,9 @@ class Extensions:
     forgotten: tuple[ForgottenNode, ...] = ()
     zone: str | None = None
     client_address: ClientAddress = NO_CLIENT_ADDRESS
+
+
+NO_EXTENSIONS = Extensions()
 
 
 class PongTimes(NamedTuple):
@@ -171,7 +179,7 @@ class Ping:
     kind: MessageType
     header: Header
     gossip: tuple[GossipEntry, ...] = ()
-    extensions: Extensions = field(default_factory=Extensions)
+    extensions: Extensions = NO_EXTENSIONS
     pong_times: PongTimes | None = None
 
 

@@ -27,7 +27,7 @@ from shoal.cluster.bus.extensions import (
     take_pong_times,
 )
 from shoal.cluster.bus.messages import (
-    Extensions,
+    NO_EXTENSIONS,
     Fail,
     FailoverAuthAck,
     FailoverAuthRequest,
@@ -76,7 +76,6 @@ HEADER_BYTES: Final = _HEADER.size
 LIGHT_HEADER_BYTES: Final = _LIGHT_HEADER.size
 
 _NO_ID = bytes(40)
-_NO_EXTENSIONS = Extensions()
 _is_text = re.compile(rb"[^\x00-\x1f]{0,45}").fullmatch
 _PING_KINDS = (MessageType.PING, MessageType.PONG, MessageType.MEET)
 _IS_SHARDED = {MessageType.PUBLISH | LIGHT_TYPE_BIT: False, MessageType.PUBLISHSHARD | LIGHT_TYPE_BIT: True}
@@ -168,7 +167,7 @@ def _encode_ping(message: Ping) -> bytes:
     """
     gossip = message.gossip
     extensions = message.extensions
-    count, tail = (0, b"") if extensions == _NO_EXTENSIONS else encode_extensions(extensions)
+    count, tail = (0, b"") if extensions == NO_EXTENSIONS else encode_extensions(extensions)
     if message.pong_times is not None:
         count += 1
         tail = encode_pong_times(message.pong_times) + tail
@@ -326,7 +325,7 @@ def _decode_ping(kind: MessageType, packet: bytes, header: Header, count: int, e
         return Ping(kind, header, gossip, decode_extensions(tail, left), pong_times)
     if end_of_gossip != len(packet):
         raise MalformedPacket("bytes are left over after the gossip section")
-    return Ping(kind, header, gossip, _NO_EXTENSIONS)
+    return Ping(kind, header, gossip, NO_EXTENSIONS)
 
 
 def _decode_other(kind: int, packet: bytes, header: Header) -> Message:

@@ -20,6 +20,7 @@ from shoal.cluster.state.term_state import TermState
 
 REFRESH_MS = 1000
 """How far the saved position may trail the AOF. It exposes an AOF that was replaced by an older one."""
+_ON_DISK = (Persistence.AOF, Persistence.SHUTDOWN)
 
 
 def restore(context: Context, state: TermState, persistence: Persistence, noted: Marker | None) -> None:
@@ -44,11 +45,7 @@ def save(context: Context, state: TermState) -> None:
     """Write, refresh or remove the position in nodes.conf. Runs after every event."""
     saved = context.view.saved_position
     wanted = None
-    if (
-        state.persistence in (Persistence.AOF, Persistence.SHUTDOWN)
-        and state.is_complete
-        and state.marker is not None
-    ):
+    if state.persistence in _ON_DISK and state.is_complete and state.marker is not None:
         wanted = SavedPosition(state.persistence, state.position)
     if wanted == saved:
         return

@@ -51,9 +51,11 @@ def nodes_in_shard(view: ClusterView, state: TermState) -> frozenset[str]:
 
     A node is in the shard if we or a reachable node think so. We may not have heard of a new one yet.
     """
-    return state.nodes.union(
-        *(status.nodes for node, status in state.statuses.items() if is_reachable(view, node))
-    )
+    nodes = state.nodes
+    for node_id, status in state.statuses.items():
+        if not status.nodes <= nodes and is_reachable(view, node_id):
+            nodes |= status.nodes
+    return nodes
 
 
 def is_reachable(view: ClusterView, node_id: str) -> bool:

@@ -27,8 +27,9 @@ def needs_entry(context: Context, state: TermState) -> bool:
 
     Each spare is a shard of its own, which nobody else could lead.
     """
-    has_members = state.marker is not None and state.marker.ids != {context.myself.id}
-    return state.shard in context.view.fencing_table.shards or len(state.nodes) > 1 or has_members
+    if state.shard in context.view.fencing_table.shards or len(state.nodes) > 1:
+        return True
+    return state.marker is not None and state.marker.ids != {context.myself.id}
 
 
 def update_entry(context: SlotContext, state: TermState) -> None:

@@ -26,7 +26,7 @@ from shoal.cluster.slot_owners import own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import Kind
-from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Marker, Persistence, Term
+from shoal.cluster.state.markers import NO_POSITION, NO_TERM, Marker, Persistence, Position, Term
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.term_state import MODULE_ID, NO_SHARD, TermState, TermStatus
 from shoal.cluster.voters import fencing
@@ -73,7 +73,7 @@ def record_marker(
     if state is not None:
         if state.is_complete and state.marker is not None:
             state.complete_at = state.position
-        state.dataset_marker = marker
+        state.set_dataset(marker, has_keys=state.has_keys)
         if state.persistence is None:
             completeness.restore(context, state, persistence, noted)
         state.persistence = persistence
@@ -93,9 +93,8 @@ def receive(context: SlotContext, sender: Node, message: Module) -> None:
     elif status.shard == state.shard:
         _record_status(context, state, sender, status)
         if message.kind == QUESTION:
-            context.send(
-                sender.link, Module(context.header(), MODULE_ID, REPORT, _status(context, state).encode())
-            )
+            reply = _status(context, state, state.position)
+            context.send(sender.link, Module(context.header(), MODULE_ID, REPORT, reply.encode()))
     else:
         state.statuses.pop(sender.id, None)
         if status.shard == NO_SHARD and not state.has_directive:
@@ -143,7 +142,8 @@ def advance(context: SlotContext, state: TermState) -> None:
         shard_nodes.update(context, state)
     if state.marker is None:
         has_synced = context.has_shard_data and context.primary_last_seen_ms is not None
-        state.has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
+        has_keys = (me.is_primary or has_synced) and not context.dataset.is_empty()
+        state.set_dataset(state.dataset_marker, has_keys=has_keys)
     term_of_data, _ = state.position
     _promise(context, state, term_of_data)
     if me.is_primary and state.has_directive:
@@ -283,7 +283,7 @@ def _greatest_term(context: Context, state: TermState) -> Term:
     A winner outbids a mere proposal in the fencing table only when it needs an agreement.
     """
     entry = context.view.fencing_table.entry(state.shard)
-    promises = (status.promised for status in state.statuses.values())
+    promises = [status.promised for status in state.statuses.values()]
     term = max(context.view.promised_term, entry.position[0], *promises)
     needs_no_agreement = term == state.won and (
         context.myself.is_replica or state.replicated_marker == state.agreed_marker
@@ -341,36 +341,33 @@ def _announce(context: Context, state: TermState) -> None:
     lacks_primary_link = context.myself.is_replica and not context.primary_link_up
     needs_leader = state.complete_at is None or state.awaits_leader or lacks_primary_link
     is_asking = bool(state.waiting_since_ms) or needs_leader
-    status = _status(context, state)
     kind = QUESTION if is_asking or not state.has_directive else REPORT
-    change_key = status._replace(position=NO_POSITION), state.waiting_since_ms
+    change_key = _status(context, state, NO_POSITION), state.waiting_since_ms
     poll_ms = exchange.retry_ms(context) // QUESTIONS_PER_RETRY
     every_ms = poll_ms if is_asking else max(context.settings.node_timeout_ms, poll_ms)
-    for node_id in sorted(shard_nodes.nodes_in_shard(context.view, state) & context.view.nodes.keys()):
-        exchange.send_status(
-            context,
-            context.view.nodes[node_id],
-            MODULE_ID,
-            status,
-            kind,
-            every_ms=every_ms,
-            change_key=change_key,
-        )
+    for node_id in sorted(shard_nodes.nodes_in_shard(context.view, state)):
+        node = context.view.nodes.get(node_id)
+        if node is not None and exchange.is_due(context, node, MODULE_ID, change_key, every_ms):
+            status = _status(context, state, state.position)
+            exchange.send_status(
+                context, node, MODULE_ID, status, kind, every_ms=every_ms, change_key=change_key
+            )
     if state.waiting_since_ms and context.now_ms >= state.waiting_since_ms + LOG_AFTER_MS:
         _log_obstacle(context, state)
 
 
-def _status(context: Context, state: TermState) -> TermStatus:
-    is_primary = context.myself.is_primary
+def _status(context: Context, state: TermState, position: Position) -> TermStatus:
+    wants_to_lead = context.myself.is_primary or state.is_candidate
+    is_leading = context.myself.is_primary and state.leading is not None
     return TermStatus(
         state.shard,
         context.view.promised_term,
-        state.position,
+        position,
         state.nodes,
         state.is_complete,
-        wants_to_lead=is_primary or state.is_candidate,
-        is_leading=is_primary and state.leading is not None,
-        has_directive=state.has_directive,
+        wants_to_lead,
+        is_leading,
+        state.has_directive,
     )
 
 

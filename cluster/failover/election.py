@@ -118,6 +118,8 @@ def record_rival(context: Context, header: Header) -> None:
 
 def _abandon_attempt(context: Context) -> None:
     """Drop the attempt. If it requested votes, keep it until voters may vote on this shard again."""
+    if not (context.election.started_ms or context.election.rival_ms):
+        return
     if not context.election.requested or context.now_ms >= retry_at_ms(context):
         context.election = Election()
 

@@ -63,7 +63,7 @@ def suspect_if_exited(context: Context, node: Node) -> None:
 def advance(context: FailoverContext) -> None:
     """Mark the exited members of our own shard FAIL, if a majority agrees. Runs after every event."""
     for node in _shard_of(context.myself):
-        if _has_exited(context, node):
+        if node.refused_ms and _has_exited(context, node):
             suspect_if_exited(context, node)
             is_suspected_early = node.is_in_restart_grace and node.pfail
             if is_suspected_early and (node.is_replica or _can_replace(context, node)):

@@ -90,7 +90,7 @@ def _is_ok(context: Context) -> bool:
     has restarted empty (`refuses_psync`) serves nothing, because a replica may have its data.
     """
     view = context.view
-    lost = [node for node in view.failing if not node.is_in_restart_grace]
+    lost = [node for node in view.failing if not node.is_in_restart_grace] if view.failing else []
     if not _reaches_majority(view, lost):
         if view.size:
             context.minority_seen_ms = context.now_ms
@@ -112,7 +112,8 @@ def _reaches_majority(view: ClusterView, lost: list[Node]) -> bool:
     if view.voters.is_primaries:
         missing = sum(node.owns_slots for node in lost) if lost else 0
         return view.size - missing >= view.quorum
-    return view.size > 0 and view.is_majority(view.nodes.keys() - {node.id for node in lost})
+    remaining = view.nodes.keys() - {node.id for node in lost} if lost else view.nodes.keys()
+    return view.size > 0 and view.is_majority(remaining)
 
 
 def delay_start(context: Context) -> None:

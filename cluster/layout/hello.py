@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from functools import lru_cache
 from typing import NamedTuple
 
 from shoal.cluster.settings import Layout, Seed
@@ -18,6 +19,8 @@ from shoal.cluster.state.desired_state import DesiredState, format_layout, parse
 from shoal.cluster.state.names import bus_address
 
 MAX_NOTE_LENGTH = 400
+CACHED_HELLOS = 32
+"""A peer repeats its hello with each poll."""
 _UNRESOLVED = "?"
 
 
@@ -74,6 +77,7 @@ class Hello(NamedTuple):
         return "\n".join(map(str, lines)).encode("ascii", "replace")
 
     @classmethod
+    @lru_cache(CACHED_HELLOS)
     def decode(cls, payload: bytes) -> Hello:
         """Parse a hello, ignoring lines that later versions may add. Raises ValueError."""
         lines = payload.decode("ascii").split("\n")

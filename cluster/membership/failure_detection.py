@@ -139,6 +139,8 @@ def _find_missed_fails(context: Context, sender: Node, entries: Iterable[GossipE
 
     It needs a quorum of fresh reports, but routine gossip omits a failed node without slots or a link.
     """
+    if not context.view.failing:
+        return
     if failed := {node.id for node in context.view.failing if node.fail}:
         sender.awaited_reports = {
             entry.node for entry in entries if entry.node in failed and NodeFlag.PFAIL in entry.flags

@@ -8,9 +8,9 @@ other node's opinion of any third. PFAIL nodes are always included.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 
 from shoal.cluster.bus.messages import (
+    NO_EXTENSIONS,
     Extensions,
     GossipEntry,
     Header,
@@ -32,7 +32,6 @@ from shoal.cluster.voters.context import VotersContext
 FRESH_MS = 2000
 MAX_ENTRIES = 256
 """These take less than half of the packet size that a node accepts from a stranger."""
-_NO_EXTENSIONS = Extensions()
 
 
 # Building packets
@@ -117,9 +116,12 @@ def _select_nodes(context: Context, receiver: Node | None, wanted: int) -> list[
     view = context.view
     nodes = list(view.nodes.values())
     start = context.rng.randrange(len(nodes))
-    rotated = nodes[start:] + nodes[:start]
-    candidates = (node for node in rotated if node is not receiver and _is_gossip_candidate(node))
-    selected = dict.fromkeys(islice(candidates, wanted))
+    selected: dict[Node, None] = {}
+    for node in nodes[start:] + nodes[:start]:
+        if len(selected) == wanted:
+            break
+        if node is not receiver and _is_gossip_candidate(node):
+            selected[node] = None
     introduced = context.announcement.introduced
     while introduced and context.now_ms - introduced[0].created_ms >= FRESH_MS:
         introduced.popleft()
@@ -162,7 +164,7 @@ def _entry(context: Context, node: Node) -> GossipEntry:
 def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
     """Build our extensions, if the receiver has advertised support for them."""
     if receiver is None or not receiver.extensions_supported:
-        return _NO_EXTENSIONS
+        return NO_EXTENSIONS
     me = context.myself
     receiver.has_our_extensions = True
     return Extensions(
@@ -261,11 +263,11 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
     A restarted node omits all extensions until it knows that we support them. It keeps its names.
     """
     extensions = message.extensions
-    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == _NO_EXTENSIONS:
+    if MessageFlag.EXT_DATA in message.header.message_flags and extensions == NO_EXTENSIONS:
         return
     sender.zone = extensions.zone or ""
     hostname = extensions.hostname or ""
-    human_name = safe_human_name(extensions.human_name or "")
+    human_name = safe_human_name(extensions.human_name) if extensions.human_name else ""
     if (sender.hostname, sender.human_name) != (hostname, human_name):
         sender.hostname = hostname
         sender.human_name = human_name

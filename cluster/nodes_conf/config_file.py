@@ -265,6 +265,8 @@ def _parse_vars(line: str, may_be_truncated: bool) -> tuple[int, int]:
 
 
 def _variable(text: str, name: str, parse: Callable[[str], T]) -> T | None:
+    if name not in text:  # most are unset, and the search below is slow to fail
+        return None
     match = re.search(rf"(?m)^[ \t]*vars\s.*\s{name}[ \t]+(\S+)", text)
     if match is None:
         return None

@@ -68,7 +68,9 @@ def on_connected(context: Context, link_id: int) -> None:
 def send_ahead(context: Context, node: Node | None, link: Link) -> None:
     """Send the records before a PING or PONG that would make a returning replica leave its shard."""
     view = context.view
-    if node is not None and any(_may_have_older_copy(context, node, drain) for drain in view.drains):
+    if node is None or not view.drains:
+        return
+    if any(_may_have_older_copy(context, node, drain) for drain in view.drains):
         context.send(link, Module(context.header(), MODULE_ID, exchange.REPORT, view.drains.encode()))
 
 
@@ -144,7 +146,9 @@ def discard_if_outdated(context: SlotContext) -> None:
 def follow_grandparent(context: SlotContext) -> None:
     """Follow our primary's primary. If a drain has led there, the full sync deletes our keys, so prepare."""
     leader = context.myself.shard_primary.primary
-    has_left = leader is not None and not leader.is_in_shard_of(context.myself)
+    if leader is None:
+        return
+    has_left = not leader.is_in_shard_of(context.myself)
     drain = _missed_drain(context) if has_left and not context.dataset.is_empty() else None
     if drain is None or context.dataset.may_discard(drain):
         own_role.follow_grandparent(context)

@@ -45,6 +45,8 @@ def slots_in_stages(view: ClusterView, *stages: Stage) -> int:
 
 def hidden_slots(view: ClusterView) -> int:
     """The slots whose keys are here only as the copy of a migration."""
+    if not view.handoffs:
+        return 0
     return slots_in_stages(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
 
 

@@ -135,10 +135,11 @@ def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None
     """
     view = context.view
     former = context.myself.shard_primary
+    is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
+    if not is_replaced or shard_id != context.myself.shard_id:
+        return
     is_importing_replica = context.myself.is_replica and handoffs.slots_in_stages(view, Stage.ACCEPTED)
     has_our_promise = context.is_durable and sender.is_primary and view.promised_term.node == sender.id
-    leads = sender.owns_slots or (is_importing_replica and has_our_promise)
-    is_replaced = not former.slot_count and sender.config_epoch > former.config_epoch
-    if is_replaced and leads and shard_id == context.myself.shard_id:
+    if sender.owns_slots or (is_importing_replica and has_our_promise):
         follow_new_owner(context, sender)
         open_slots.update_marks(context, sender, sender.slot_bits)

@@ -40,6 +40,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 MAX_INTRODUCED = 10
 _SAVE = PersistConfig(fsync=False)
+_ANSWERED_BY_PONG = (MessageType.PING, MessageType.MEET)
 _TYPE_OF = {
     Fail: MessageType.FAIL,
     FailoverAuthRequest: MessageType.FAILOVER_AUTH_REQUEST,
@@ -377,7 +378,7 @@ class Context:
         kind = message_type(message)
         if kind is not None:
             self.view.messages_sent[kind] += packet_count(message)
-        link.pings += kind in (MessageType.PING, MessageType.MEET)
+        link.pings += kind in _ANSWERED_BY_PONG
         self.effects.append(Send(link.id, message))
 
     def broadcast(self, message: Message) -> None:

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
 from enum import Enum
+from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 
 MAX_DIGITS = 18
+CACHED_TERMS = 256
+"""Terms and ballots rarely change, and every status repeats them."""
 
 
 class Term(NamedTuple):
@@ -83,6 +86,8 @@ class Marker(NamedTuple):
 
     @property
     def ids(self) -> frozenset[str]:
+        if len(self.members) == 1:
+            return self.members[0].ids
         return self.members[0].ids | self.members[-1].ids
 
     def __str__(self) -> str:
@@ -107,6 +112,7 @@ def parse_marker(text: str, previous: Marker | None = None) -> Marker:
     )
 
 
+@lru_cache(CACHED_TERMS)
 def parse_term(text: str) -> Term:
     number, _, node = text.partition("-")
     return Term(parse_number(number), parse_id(node))

@@ -297,7 +297,7 @@ class Node:
     @property
     def is_other_server(self) -> bool:
         """Whether the flags in its pings show that it runs Redis, Valkey or a Shoal before 0.3."""
-        return self.reports_sync and not self.runs_shoal
+        return self.reports_sync and not self.tracks_data_age
 
     @property
     def connected(self) -> bool:
@@ -307,7 +307,7 @@ class Node:
     @property
     def is_working(self) -> bool:
         """Whether we have a link to the node, and have flagged it neither PFAIL nor FAIL."""
-        return self.connected and not self.is_failing
+        return not (self.fail or self.pfail) and self.connected
 
     @property
     def shard_primary(self) -> Node:

@@ -102,22 +102,22 @@ def _saved_node(view: ClusterView, node: Node) -> SavedNode:
 
     With them, a cluster that stops node by node would restart as failed.
     """
-    return SavedNode(
-        id=node.id,
-        ip=node.ip,
-        tcp_port=node.tcp_port,
-        tls_port=node.tls_port,
-        bus_port=node.bus_port,
-        hostname=node.hostname,
-        human_name=node.human_name,
-        shard_id=node.shard_id,
-        flags=node.flags & ~FAILING if node.is_in_restart_grace else node.flags,
-        primary=node.primary.id if node.primary is not None else None,
-        ping_sent_ms=view.unix_ms(node.ping_sent_ms),
-        pong_received_ms=view.unix_ms(node.pong_received_ms),
-        config_epoch=node.config_epoch,
-        connected=node.connected,
-        slots=node.slot_ranges(),
+    return SavedNode(  # keywords would double the time
+        node.id,
+        node.ip,
+        node.tcp_port,
+        node.tls_port,
+        node.bus_port,
+        node.hostname,
+        node.human_name,
+        node.shard_id,
+        node.flags & ~FAILING if node.is_in_restart_grace else node.flags,
+        node.primary.id if node.primary is not None else None,
+        view.unix_ms(node.ping_sent_ms),
+        view.unix_ms(node.pong_received_ms),
+        node.config_epoch,
+        node.connected,
+        node.slot_ranges(),
     )
 
 

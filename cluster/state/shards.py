@@ -21,7 +21,10 @@ class Shard:
         return cls(view, node.shard_primary.id, node.shard_id)
 
     def __contains__(self, node: Node) -> bool:
-        return self._matches(node) or self._matches(node.shard_primary)
+        primary = node.shard_primary
+        if self.node_id in (node.id, primary.id):
+            return True
+        return self.shard_id != "" and self.shard_id in (node.shard_id, primary.shard_id)
 
     def _matches(self, node: Node) -> bool:
         return node.id == self.node_id or (bool(self.shard_id) and node.shard_id == self.shard_id)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from shoal.cluster.state.markers import (
     NO_POSITION,
@@ -74,13 +74,18 @@ class TermState:
     """
 
     def __init__(self, shard: str, marker: Marker | None = None, *, has_directive: bool = True) -> None:
-        self.shard = shard
+        self.shard: Final = shard
         self.has_directive = has_directive
         """Whether `cluster-durable-replicas` is set. Without it, the node never leads."""
-        self.dataset_marker = marker
+        self.dataset_marker: Marker | None = None
         """The replication stream's last marker, which numbers its writes. It may be from another shard."""
         self.has_keys = False
         """Whether the dataset has keys of this shard. This matters only without a marker."""
+        self.marker: Marker | None = None
+        """The dataset's last marker, if it is from this shard."""
+        self.position = NO_POSITION
+        """How recent our data is: the term and sequence number of the last marker."""
+        self.set_dataset(marker, has_keys=False)
         self.complete_at: Position | None = None
         """The position that includes every write which this node may have confirmed. None if unknown."""
         self.awaits_leader = False
@@ -129,18 +134,16 @@ class TermState:
         self.rival_until_ms = 0
         """Until then we let that node try, and do not outbid it."""
 
-    @property
-    def marker(self) -> Marker | None:
-        """The dataset's last marker, if it is from this shard."""
-        marker = self.dataset_marker
-        return marker if marker is not None and marker.shard == self.shard else None
-
-    @property
-    def position(self) -> Position:
-        """How recent our data is: the term and sequence number of the last marker."""
-        if (marker := self.marker) is not None:
-            return marker.position
-        return UNMARKED_KEYS if self.has_keys else NO_POSITION
+    def set_dataset(self, marker: Marker | None, *, has_keys: bool) -> None:
+        """Set `dataset_marker` and `has_keys`, and derive `marker` and `position`. Nothing else sets them."""
+        self.dataset_marker = marker
+        self.has_keys = has_keys
+        if marker is not None and marker.shard == self.shard:
+            self.marker = marker
+            self.position = marker.position
+        else:
+            self.marker = None
+            self.position = UNMARKED_KEYS if has_keys else NO_POSITION
 
     @property
     def is_complete(self) -> bool:

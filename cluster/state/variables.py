@@ -112,7 +112,7 @@ class Variables:
 
     def variables(self) -> dict[str, Any]:
         """The values above, by attribute."""
-        return {entry.name: getattr(self, entry.name) for entry in fields(Variables)}
+        return {name: getattr(self, name) for name in _attribute_names()}
 
     @classmethod
     @cache
@@ -123,3 +123,8 @@ class Variables:
             rows, key=lambda key: (list(rows).index(rows[key].before or key), not rows[key].before)
         )
         return {key: rows[key] for key in order}
+
+
+@cache
+def _attribute_names() -> list[str]:
+    return [entry.name for entry in fields(Variables)]

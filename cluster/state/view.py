@@ -107,9 +107,11 @@ class ClusterView(Variables):
 
     def votes(self, node: Node) -> bool:
         """Whether `node` counts in failure detection and elections."""
-        if self.voters.is_primaries:
-            return node.owns_slots
-        return any(node.id in group if group else node.owns_slots for group in self.voters.groups)
+        for group in self.voters.groups:
+            is_in_group = node.id in group if group else node.owns_slots
+            if is_in_group:
+                return True
+        return False
 
     @property
     def voter_groups(self) -> list[frozenset[str]]:
@@ -117,6 +119,8 @@ class ClusterView(Variables):
 
         There are two groups during joint consensus. An empty one in the list means the primaries with slots.
         """
+        if all(self.voters.groups):
+            return list(self.voters.groups)
         return [
             group or frozenset(node.id for node in self.nodes.values() if node.owns_slots)
             for group in self.voters.groups

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 
 from shoal.cluster.state.markers import NO_TERM, Term, format_ids, parse_ids, parse_number, parse_term
@@ -15,6 +16,8 @@ Group: TypeAlias = frozenset[str]
 PRIMARIES: Group = frozenset()
 """The group of the primaries with slots, whichever nodes those are."""
 _PRIMARIES_NAME = "primaries"
+CACHED_LISTS = 16
+"""All peers repeat the same list, or a few while it changes."""
 
 
 class VoterList(NamedTuple):
@@ -52,13 +55,19 @@ class VoterList(NamedTuple):
         return "primaries" if self.is_primaries else "voters"
 
     def __str__(self) -> str:
-        groups = (format_ids(group) or _PRIMARIES_NAME for group in self.groups)
-        return "/".join((str(self.ballot), str(self.step), *groups))
+        return _format_voter_list(self)
 
 
 FIRST_LIST = VoterList()
 
 
+@lru_cache(CACHED_LISTS)
+def _format_voter_list(voters: VoterList) -> str:
+    groups = (format_ids(group) or _PRIMARIES_NAME for group in voters.groups)
+    return "/".join((str(voters.ballot), str(voters.step), *groups))
+
+
+@lru_cache(CACHED_LISTS)
 def parse_voter_list(text: str) -> VoterList:
     """Parse `ballot/step/group[/group]`. Raises ValueError."""
     ballot, step, *groups = text.split("/")
@@ -92,6 +101,7 @@ class VoterStatus(NamedTuple):
         return f"{self.ballot} {self.voters} {flags} {self.shared_state_digest}".rstrip().encode()
 
     @classmethod
+    @lru_cache(CACHED_LISTS)
     def decode(cls, payload: bytes) -> VoterStatus:
         """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
         ballot, voters, has_directive, is_witness, *later = payload.decode("ascii").split()

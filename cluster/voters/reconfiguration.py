@@ -260,13 +260,13 @@ def _announce(context: Context) -> None:
     view = context.view
     status = _status(context)
     repeats = not view.voters.is_primaries or (status.has_directive and selection.is_small(view))
+    short_interval_ms = retry_ms(context) if repeats else inf
+    long_interval_ms = max(context.settings.node_timeout_ms, short_interval_ms)
     for node in view.others():
         theirs = node.voter_status
-        agrees = theirs is not None and (theirs.ballot, theirs.voters) == (status.ballot, status.voters)
-        interval_ms = max(context.settings.node_timeout_ms if agrees else 0, retry_ms(context))
-        exchange.send_status(
-            context, node, MODULE_ID, status, QUESTION, every_ms=interval_ms if repeats else inf
-        )
+        agrees = theirs is not None and theirs.ballot == view.ballot and theirs.voters == view.voters
+        every_ms = long_interval_ms if agrees else short_interval_ms
+        exchange.send_status(context, node, MODULE_ID, status, QUESTION, every_ms=every_ms)
 
 
 def _status(context: Context) -> VoterStatus:
