@@ -4,12 +4,14 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.settings import Layout
+from shoal.node.server.metrics.readiness import why_not_ready
 from tests.sim.conditions.clusters import SLOTS, filled, replicas, unready
 from tests.sim.nodes.cluster import tag_of
 
 
-def wait_until_ready(fleet):
-    fleet.run_until(lambda: not unready(fleet), "all are ready", every_ms=2)
+def wait_until_ready(fleet, new):
+    """Wait for all nodes. A probe is costly, so the others get none while the new node is not ready."""
+    fleet.run_until(lambda: not (why_not_ready(new.server) or unready(fleet)), "all are ready", every_ms=2)
 
 
 @pytest.mark.parametrize("durable", [0, 1])
@@ -19,7 +21,7 @@ def test_each_node_may_lose_its_volume_as_soon_as_all_are_ready(shards, copies, 
     for node in sorted(fleet.nodes, key=lambda node: (node.view.myself.shard_id, node.server.is_primary)):
         node.kill(loses_power=bool(spares))
         fleet.wipe(node, moves=True)
-        wait_until_ready(fleet)
+        wait_until_ready(fleet, node)
     for slot in SLOTS:
         assert fleet.ask(fleet.owner_of(slot), "GETSET", tag_of(slot), "new") == "value"
 
@@ -42,7 +44,7 @@ def test_lost_nodes_may_return_one_by_one_each_when_the_last_is_ready(durable):
         node.kill()
     for node in lost:
         fleet.wipe(node, moves=True)
-        wait_until_ready(fleet)
+        wait_until_ready(fleet, node)
         assert fleet.ask(node, "DBSIZE") == 1
 
 
