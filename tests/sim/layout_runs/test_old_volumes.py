@@ -61,7 +61,7 @@ def test_an_elected_replica_yields_to_the_former_primary():
 
 @in_each_mode
 def test_a_peer_that_comes_too_late_keeps_its_data_aside(mode):
-    fleet, primary, replica = start(mode, spare=1)
+    fleet, primary, replica = start(mode, spare=1, cluster_blacklist_ttl=5)
     put_back = copy_volume(primary)
     write(fleet, "overwritten")
     restart_all(fleet, put_back, but=replica)

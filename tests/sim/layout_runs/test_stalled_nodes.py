@@ -16,6 +16,8 @@ from tests.sim.nodes import gray_faults
 from tests.sim.nodes.node import BUS_PORT, PORT
 
 TIMEOUT_MS = 3000
+BAN_SECONDS = 10
+"""For a node that is forgotten during a fault of three node timeouts. It is still banned when that ends."""
 
 
 def start(layout="1 1", spare_count=1, *, durable=1, **directives):
@@ -133,7 +135,7 @@ def test_a_primary_behind_an_mtu_black_hole_hands_over_within_three_node_timeout
 
 @pytest.mark.parametrize("durable", [1, 0])
 def test_a_primary_that_sends_but_receives_no_bus_packet_is_replaced(durable):
-    fleet, primary, replica = start("3 1", durable=durable)
+    fleet, primary, replica = start("3 1", durable=durable, cluster_blacklist_ttl=BAN_SECONDS)
     writers = Writers(fleet)
     repair = gray_faults.drop_large_packets(primary, inbound=True)
     fleet.run(3 * TIMEOUT_MS)
@@ -181,7 +183,7 @@ def test_a_stalled_replica_does_not_block_resharding(fault, durable):
 
 
 def test_a_durable_primary_that_accepts_no_connections_is_replaced():
-    fleet, primary, _ = start("3 1")
+    fleet, primary, _ = start("3 1", cluster_blacklist_ttl=BAN_SECONDS)
     writers = Writers(fleet)
     paths = {(node.host, primary.host, None) for node in fleet.nodes}
     fleet.network.refuse(paths)
