@@ -61,13 +61,19 @@ def _without_times(reply: Reply) -> Reply:
         return reply
     if len(parts) in (3, 4) and parts[-1][0] == parts[-2][0] == b":":
         return kind, [*parts[:-2], parts[-1]]
-    shown = [_without_times(part) for part in parts]
-    names = [(place, name) for place, (_, name) in enumerate(shown) if isinstance(name, bytes)]
-    hidden = {place + 1 for place, name in names if name in TIMES | SINCE_7_2}
-    hidden |= {place for place, name in names if name in SINCE_7_2}
-    if any(name == b"entries" for _, name in names):
-        hidden |= {place + 1 for place, name in names if name in NODE_COUNTS}
-    return kind, [part for place, part in enumerate(shown) if place not in hidden]
+    shown, hidden = list(parts), set[int]()
+    for place, (_, content) in enumerate(parts):
+        if isinstance(content, list):
+            shown[place] = _without_times(parts[place])
+        elif content in TIMES:
+            hidden.add(place + 1)
+        elif content in SINCE_7_2:
+            hidden.update((place, place + 1))
+        elif content in NODE_COUNTS and any(name == b"entries" for _, name in parts):
+            hidden.add(place + 1)
+    if hidden:
+        shown = [part for place, part in enumerate(shown) if place not in hidden]
+    return kind, shown
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ from shoal.node import builtin_commands
 from shoal.node.commands.registry import COMMANDS
 from shoal.node.commands.spec import Arg, CommandSpec, Flag
 from shoal.node.dataset.algorithms.numbers import parse_c_unsigned
+from shoal.node.server.plain.chosen_pipelines import split_values
 from tests.differential.executor import RealServer
 from tests.differential.generations import Generations, is_newer
 from tests.differential.grammar import ODD_COUNTS, Command, as_bytes
@@ -147,8 +148,8 @@ def compare(twin: Twin, spec: CommandSpec) -> int:
     batch = [part for line in lines for part in with_digest(spec, line)]
     request = encoded(batch)
     raw, real_raw = twin.ours.ask(request), twin.theirs.ask(request)
-    mine = parse_all(raw)
-    real = mine if real_raw == raw else parse_all(real_raw)
+    mine = parse_repetitive(raw)
+    real = mine if real_raw == raw else parse_repetitive(real_raw)
     before: Reply | None = None
     step = len(batch) // len(lines)
     for index, line in enumerate(lines, 1):
@@ -168,6 +169,13 @@ def compare(twin: Twin, spec: CommandSpec) -> int:
         assert not is_error or before in (None, digest), f"{line} failed and changed something"
         before = digest
     return len(lines)
+
+
+def parse_repetitive(data: bytes) -> list[Reply]:
+    """Parse replies, each distinct one once. Many cases of COMMAND return the whole command table."""
+    values = split_values(data)
+    parsed = {value: parse_all(value) for value in set(values)}
+    return [reply for value in values for reply in parsed[value]]
 
 
 def only_part(reply: Reply) -> Reply:

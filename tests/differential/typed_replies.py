@@ -2,47 +2,51 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import islice
+
 Reply = tuple[bytes, object]
 """The type byte and the content: a line's text, a string's bytes or an aggregate's elements."""
 
-_LINES = b"+-:,(#_"
-_STRINGS = b"$=!"
-_SINGLE = b"*~>"
-_PAIRS = b"%|"
+_LINES = frozenset({b"+", b"-", b":", b",", b"(", b"#", b"_"})
+_STRINGS = frozenset({b"$", b"=", b"!"})
+_VALUES_PER_ELEMENT = {b"*": 1, b"~": 1, b">": 1, b"%": 2, b"|": 2}
 
 
 def parse_all(data: bytes) -> list[Reply]:
     """Parse a sequence of complete replies."""
-    found = []
-    position = 0
-    while position < len(data):
-        reply, position = parse(data, position)
-        found.append(reply)
+    lines = data.split(b"\r\n")
+    rest = lines.pop()
+    assert not rest, f"a reply ends with {rest[-40:]!r}"
+    return _parse(iter(lines), None)
+
+
+def _parse(lines: Iterator[bytes], count: int | None) -> list[Reply]:
+    """Parse the next `count` replies, or all of them."""
+    found: list[Reply] = []
+    for line in islice(lines, count):
+        kind, head = line[:1], line[1:]
+        if kind in _LINES:
+            found.append((kind, head))
+        elif (size := int(head)) < 0:
+            assert kind in _STRINGS or kind in _VALUES_PER_ELEMENT, line
+            found.append((kind, None))
+        elif kind in _STRINGS:
+            text = next(lines)
+            found.append((kind, text if len(text) == size else _whole_string(text, lines, size)))
+        else:
+            found.append((kind, _parse(lines, size * _VALUES_PER_ELEMENT[kind])))
+    assert count is None or len(found) == count, f"{count} elements were announced: {found}"
     return found
 
 
-def parse(data: bytes, position: int) -> tuple[Reply, int]:
-    """Return the reply at `position` and the position after it."""
-    kind = data[position : position + 1]
-    end = data.index(b"\r\n", position)
-    line = data[position + 1 : end]
-    position = end + 2
-    if kind in _STRINGS:
-        size = int(line)
-        if size < 0:
-            return (kind, None), position
-        return (kind, data[position : position + size]), position + size + 2
-    if kind in _LINES:
-        return (kind, line), position
-    assert kind in _SINGLE or kind in _PAIRS, data[position - 40 : position + 40]
-    count = int(line) * (2 if kind in _PAIRS else 1)
-    if count < 0:
-        return (kind, None), position
-    parts = []
-    for _ in range(count):
-        part, position = parse(data, position)
-        parts.append(part)
-    return (kind, parts), position
+def _whole_string(first: bytes, lines: Iterator[bytes], size: int) -> bytes:
+    """Join the lines of a string that contains line breaks."""
+    text = bytearray(first)
+    while len(text) < size:
+        text += b"\r\n" + next(lines)
+    assert len(text) == size, f"{size} bytes were announced: {text[:80]!r}"
+    return bytes(text)
 
 
 def sorted_parts(reply: Reply) -> Reply:
