@@ -7,10 +7,12 @@ from hashlib import sha1
 
 DIGEST_BYTES = 20
 
+from_bytes = int.from_bytes
+
 
 def add(digest: int, data: bytes | bytearray | memoryview) -> int:
     """Mix in data whose position does not matter."""
-    return digest ^ int.from_bytes(sha1(data).digest())
+    return digest ^ from_bytes(sha1(data).digest())
 
 
 def chain(digest: int, *parts: bytes | bytearray | memoryview) -> int:
@@ -20,7 +22,8 @@ def chain(digest: int, *parts: bytes | bytearray | memoryview) -> int:
 
 def chain_all(digest: int, parts: Iterable[bytes | bytearray | memoryview]) -> int:
     for data in parts:
-        digest = int.from_bytes(sha1(add(digest, data).to_bytes(DIGEST_BYTES)).digest())
+        digest ^= from_bytes(sha1(data).digest())
+        digest = from_bytes(sha1(digest.to_bytes(DIGEST_BYTES)).digest())
     return digest
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush, heapreplace
+from itertools import compress
 from math import inf
 from random import Random
 
@@ -119,12 +120,12 @@ class ExpiryIndex:
 
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the keys. The index must not change meanwhile."""
-        for heap in self.heaps:
-            yield from () if heap is None else heap.at
+        for heap in filter(None, self.heaps):
+            yield from heap.at
 
     def values(self) -> Iterator[int]:
-        for heap in self.heaps:
-            yield from () if heap is None else heap.at.values()
+        for heap in filter(None, self.heaps):
+            yield from heap.at.values()
 
     def random_keys(self, rng: Random, count: int) -> list[bytes]:
         """Sample up to `count` keys, possibly with repeats. A group's chance grows with its keys."""
@@ -147,7 +148,8 @@ class ExpiryIndex:
         ensure(in_order, "the heap of the groups is one: no entry is greater than those below it")
         ensure(len(order) <= ORDER_LIMIT, "the heap of the groups stays short")
         count = 0
-        for group, heap in enumerate(self.heaps):
+        for group in compress(range(GROUP_COUNT), self.heaps):
+            heap = self.heaps[group]
             if heap is not None and heap.at:
                 heap.check()
                 count += len(heap.at)

@@ -77,13 +77,16 @@ class KeySizes:
 
     def check(self, tables: Sequence[Table[Value]], expiries: Container[bytes]) -> None:
         """Raise InvariantError unless the sums are those of the keys."""
-        sums, expiring = [0] * SLOT_COUNT, 0
+        sums: dict[int, int] = {}
+        expiring = 0
         for slot in compress(range(SLOT_COUNT), tables if self.total else ()):
             sums[slot] = SLOT_BYTES
             for key, value in tables[slot].items():
                 ensure(key_slot(key) == slot, "no key is in a slot that is not its own")
                 sums[slot] += (size := self.of_key(slot, key, value, expires=key in expiries))
                 expiring += size * (key in expiries)
-        ensure(sums == self.by_slot, "the bytes of a slot's keys are counted")
-        ensure(self.total == sum(sums), "the bytes of all slots are counted")
+        are_counted = all(self.by_slot[slot] == size for slot, size in sums.items())
+        others_are_zero = self.by_slot.count(0) == SLOT_COUNT - len(sums)
+        ensure(are_counted and others_are_zero, "the bytes of a slot's keys are counted")
+        ensure(self.total == sum(sums.values()), "the bytes of all slots are counted")
         ensure(self.expiring == expiring, "and so are those of the keys with an expiry")
