@@ -98,6 +98,21 @@ def test_only_the_methods_in_use_are_generated():
     assert generated == ["__init__"]
 
 
+def test_the_constructor_brings_the_attributes_that_cost_nothing_more():
+    cls = define(lazy_dataclasses, frozen=True)
+    cls(1)
+    assert vars(cls)["__match_args__"] == ("x", "y", "tags")
+    assert inspect.isfunction(vars(cls)["__setattr__"])
+
+
+@pytest.mark.parametrize("options", [{}, {"frozen": True}, {"eq": False}, {"kw_only": True}], ids=str)
+@pytest.mark.parametrize("first", ["repr", "hash", "introspection"])
+def test_no_use_spoils_the_others(first, options):
+    lazy, standard = define(lazy_dataclasses, **options), define(dataclasses, **options)
+    for use in (USES[first], *USES.values()):
+        assert outcome(use, lazy) == outcome(use, standard)
+
+
 def test_a_class_keeps_its_own_methods():
     decorate = lazy_dataclasses.dataclass(slots=True)
     assert repr(decorate(type("Named", (), {"__repr__": lambda self: "own"}))()) == "own"

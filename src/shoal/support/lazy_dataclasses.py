@@ -94,6 +94,11 @@ class _Deferred:
         template = type(cls.__name__, cls.__bases__, self._body)
         model: type = dataclasses.dataclass(**options)(template)
         _models.extend((template, model))
+        # The model has other attributes too, and each of them would otherwise cost a model of its own.
+        siblings = {each for option, names in _ATTRIBUTES.items() if options[option] for each in names}
+        for each in siblings - {"__dataclass_params__"}:
+            if isinstance(vars(cls).get(each), _Deferred) and each in vars(model):
+                setattr(cls, each, vars(model)[each])
         attribute = vars(model)[name]
         setattr(cls, name, attribute)
         return attribute.__get__(instance, owner) if callable(attribute) else attribute
