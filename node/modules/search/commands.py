@@ -22,7 +22,6 @@ from shoal.node.modules.search.schema.catalog import (
     named_entry,
 )
 from shoal.node.modules.search.schema.definition import TAG
-from shoal.node.modules.search.schema.dropped_names import DroppedNames
 from shoal.node.modules.search.searching import Search
 from shoal.node.modules.search.spelling.checking import ft_spellcheck
 from shoal.node.modules.search.visibility import Visibility
@@ -71,18 +70,6 @@ def ft_explain(call: Call, name: bytes, *words: bytes) -> Reply:
 def ft_list(call: Call) -> Reply:
     catalog = call.shared_data(Catalog) if inherits_indexes(call) else call.module_data(Catalog)
     return SetReply(list(catalog.entries))
-
-
-def ft_definitions(call: Call) -> Reply:
-    return [list(command) for command in call.module_data(Catalog).commands()]
-
-
-def ft_databases(call: Call) -> Reply:
-    return [
-        database.index
-        for database in call.keyspace.databases_with_definitions()
-        if not all(data.is_empty() or isinstance(data, DroppedNames) for data in database.own_data())
-    ]
 
 
 def ft_info(call: Call, name: bytes) -> Reply:

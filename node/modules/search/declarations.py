@@ -196,11 +196,11 @@ _declare("FT.MGET", -3, _READ, "old_commands.ft_mget", _BY_FIELDS, "Returns inde
          keys=key_at(2, KeyUse.RO | KeyUse.ACCESS, last=-1))
 
 # `shoal restore` and `shoal import` send these.
-_declare("FT._DICTLIST", 1, _READ, "spelling.commands.ft_dictlist", "O(N) for N dictionaries.",
+_declare("FT._DICTLIST", 1, _READ, "listing.ft_dictlist", "O(N) for N dictionaries.",
          "Returns the names of all dictionaries.")
-_declare("FT._DEFINITIONS", 1, _READ, "commands.ft_definitions", "O(N) for N definitions.",
+_declare("FT._DEFINITIONS", 1, _READ, "listing.ft_definitions", "O(N) for N definitions.",
          "Returns the commands that create all indexes and aliases.")
-_declare("FT._DATABASES", 1, _READ, "commands.ft_databases", "O(N) for N databases.",
+_declare("FT._DATABASES", 1, _READ, "listing.ft_databases", "O(N) for N databases.",
          "Returns this node's databases that have indexes or dictionaries of their own.")
 _declare("FT._SEPARATE", 1, _WRITE, "schema.defining.ft_separate", _CONSTANT,
          "Lets a database above 0 have indexes and dictionaries of its own.")

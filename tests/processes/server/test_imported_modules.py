@@ -36,6 +36,8 @@ def test_a_standalone_node_imports_no_cluster_mode_and_lua_only_for_a_script(tmp
     with running_node(tmp_path, command=LOGGING_IMPORTS) as node:
         for command in ("SET key value", "INFO everything", "COMMAND DOCS", "FUNCTION LIST", "SAVE"):
             node.ask(*command.split())
+        for listing in ("FT._DEFINITIONS", "FT._DICTLIST", "FT._DATABASES"):
+            assert node.ask(listing) == []
         before = imported(node)
         assert not before & {*CLUSTER_MODE, "shoal.node.server.plain.merges", "lupa", "numpy"}
 

@@ -84,7 +84,3 @@ def ft_dictdump(call: Call, name: bytes) -> Reply:
     if dictionary is None:
         raise CommandError("could not open dict key")
     return SetReply([*sorted(dictionary.words())])
-
-
-def ft_dictlist(call: Call) -> Reply:
-    return sorted(call.module_data(Dictionaries).by_name)

@@ -1,0 +1,38 @@
+"""Lists what search has defined, for backups, imports and snapshots.
+
+The tools ask every node. One that has no definitions answers without importing the indexing code and numpy.
+"""
+
+from __future__ import annotations
+
+from shoal.plugin import Call, Reply
+
+_CATALOG, _DICTIONARIES, _DROPPED_NAMES = "ft_index0", "scdtype00", "shoal-ftx"
+
+
+def ft_definitions(call: Call) -> Reply:
+    if not _has_data(call, _CATALOG):
+        return []
+    from shoal.node.modules.search.schema.catalog import Catalog
+
+    return [list(command) for command in call.module_data(Catalog).commands()]
+
+
+def ft_dictlist(call: Call) -> Reply:
+    if not _has_data(call, _DICTIONARIES):
+        return []
+    from shoal.node.modules.search.spelling.dictionaries import Dictionaries
+
+    return sorted(call.module_data(Dictionaries).by_name)
+
+
+def ft_databases(call: Call) -> Reply:
+    return [
+        database.index
+        for database in call.keyspace.databases_with_definitions()
+        if not all(data.is_empty() or data.type_name == _DROPPED_NAMES for data in database.own_data())
+    ]
+
+
+def _has_data(call: Call, type_name: str) -> bool:
+    return any(data.type_name == type_name for data in call.keyspace.all_module_data())
