@@ -18,7 +18,11 @@ from shoal.cli.declarations.command import Declaration
 from shoal.cli.local.current_run import run_folder
 
 
-def build_parser() -> SubcommandParser:
+def build_parser(only: str | None = None) -> SubcommandParser:
+    """Build the parser. Adding all commands takes long, so `only` can name the one that will be parsed.
+
+    It is ignored if there is no such command, or if that command describes the others.
+    """
     parser = SubcommandParser(
         prog="shoal",
         description="Start a cluster on this machine, or manage any Redis-compatible cluster.",
@@ -59,6 +63,9 @@ def build_parser() -> SubcommandParser:
             *(standalone.Completion(parser), standalone.Help(parser), standalone.Version(parser)),
         ),
     }
+    named = [each for group in groups.values() for each in group if each.name == only]
+    if named and not isinstance(named[0], standalone.AboutTheTool):
+        groups = {"command": (named[0],)}
     for title, declarations in groups.items():
         for declaration in declarations:
             declaration.add_to(commands).set_defaults(declaration=declaration)

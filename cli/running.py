@@ -19,7 +19,8 @@ from shoal.cli.shell.options import cluster_command, split_arguments
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit status."""
     prepare_streams()
-    options = parse_arguments(build_parser(), arguments)
+    only = arguments[0] if arguments and "--cluster" not in arguments else None
+    options = parse_arguments(build_parser(only), arguments)
     declaration: Declaration = options.declaration
     as_redis_cli = arguments[0] == "cli"  # with --cluster
     printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli)

@@ -34,6 +34,8 @@ def add_command(commands: Subparsers, name: str, summary: str, examples: str) ->
 class Declaration:
     """A command of `shoal`."""
 
+    name: str
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         """Add the command's parser, and return it."""
         raise NotImplementedError
@@ -46,7 +48,6 @@ class Declaration:
 class Command(Declaration):
     """A command that takes --json and credentials, and runs under trio, as most do."""
 
-    name: str
     summary: str
     examples: str
     starts_nodes = False

@@ -15,6 +15,8 @@ from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 
 class Shell(Declaration):
+    name = "cli"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         parser = add_shell_command(commands)
         add_login_options(parser)
@@ -27,6 +29,8 @@ class Shell(Declaration):
 
 
 class Torture(Declaration):
+    name = "torture"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         return add_torture_command(commands)
 
@@ -40,15 +44,19 @@ class Torture(Declaration):
         return trio.run(run_torture, options, printer, strict_exception_groups=True)
 
 
-class _AboutTheTool(Declaration):
+class AboutTheTool(Declaration):
+    """A command that uses the parser of the whole tool."""
+
     def __init__(self, tool: SubcommandParser) -> None:
         self._tool = tool
 
 
-class Completion(_AboutTheTool):
+class Completion(AboutTheTool):
+    name = "completion"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         parser = commands.add_parser(
-            "completion",
+            self.name,
             help="print a completion script for a shell",
             description='Print a completion script. In bash, load it with: eval "$(shoal completion bash)"',
         )
@@ -63,9 +71,11 @@ class Completion(_AboutTheTool):
         return 0
 
 
-class Help(_AboutTheTool):
+class Help(AboutTheTool):
+    name = "help"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
-        parser = commands.add_parser("help", help="show this, or the help of a command")
+        parser = commands.add_parser(self.name, help="show this, or the help of a command")
         parser.add_argument("topic", nargs="?")
         return parser
 
@@ -74,9 +84,11 @@ class Help(_AboutTheTool):
         return 0
 
 
-class Version(_AboutTheTool):
+class Version(AboutTheTool):
+    name = "version"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
-        return commands.add_parser("version", help="show the version")
+        return commands.add_parser(self.name, help="show the version")
 
     def run(self, options: Namespace, printer: Printer) -> int:
         self._tool.parse(["--version"])

@@ -26,10 +26,12 @@ _POLL_SECONDS = 0.05
 
 
 class Run(Declaration):
+    name = "run"
+
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         parser = add_command(
             commands,
-            "run",
+            self.name,
             "run a command with a throwaway server, whose address is in REDIS_URL",
             "  shoal run -- npm test\n"
             "  shoal run --faults all --baseline .shoal-baseline -- npm test\n"
@@ -96,7 +98,6 @@ class Run(Declaration):
 
 
 class _InsideRun(Declaration):
-    name: str
     summary: str
     examples = ""
 

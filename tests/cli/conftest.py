@@ -65,7 +65,7 @@ def shoal(*arguments: object, input: str = "") -> Outcome:
         contextlib.redirect_stderr(err),
     ):
         patch.setattr(sys, "stdin", io.StringIO(input))
-        patch.setattr("shoal.cli.running.build_parser", partial(_parser, os.environ.get("REDISCLI_AUTH")))
+        patch.setattr("shoal.cli.running.build_parser", lambda _: _parser(os.environ.get("REDISCLI_AUTH")))
         status = main(list(map(str, arguments)))
     return Outcome(status, out.getvalue(), err.getvalue())
 

@@ -103,6 +103,18 @@ def test_the_help_lists_each_command_once_in_a_short_group() -> None:
     assert max(map(len, groups)) < 10
 
 
+def test_a_parser_for_one_command_has_the_same_options_and_no_other_command() -> None:
+    whole = build_parser()._known
+    for name in whole.keys() - {"completion", "help", "version"}:
+        assert build_parser(name)._known.keys() == {name}
+        assert build_parser(name).find(name).format_help() == whole[name].format_help()
+
+
+@pytest.mark.parametrize("word", ["completion", "help", "--help", "reshrad"])
+def test_help_and_suggestions_know_all_commands(word: str) -> None:
+    assert build_parser(word)._known.keys() == build_parser()._known.keys()
+
+
 def test_an_unreachable_server_gives_one_error_line_and_status_one() -> None:
     tried = shoal_process("check", "127.0.0.1:1")
     assert tried.status == 1
