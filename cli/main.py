@@ -9,15 +9,19 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from shoal.support.quick_exit import quick_exit
+
 INTERRUPTED = 130
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit status."""
+    """Run one command and return its exit status. Without arguments, run the command line and exit."""
+    if arguments is None:
+        quick_exit(main(sys.argv[1:]))
     try:
         from shoal.cli.running import run  # Ctrl-C may come while the tool is still being imported
 
-        return run(sys.argv[1:] if arguments is None else arguments)
+        return run(arguments)
     except KeyboardInterrupt:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C has nothing left to stop
         from shoal.cli.console.terminal import print_stderr

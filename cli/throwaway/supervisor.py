@@ -27,6 +27,7 @@ from shoal.cli.throwaway.actions import Actions
 from shoal.cli.throwaway.runner import exit_once
 from shoal.cli.throwaway.server import Request, Throwaway
 from shoal.support.processes import identify
+from shoal.support.quick_exit import quick_exit
 
 
 def _supervise(request: Request, runner: BinaryIO) -> list[str]:
@@ -77,3 +78,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    quick_exit(0)

@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 
+from shoal.support.quick_exit import quick_exit
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 
@@ -30,8 +31,12 @@ def main() -> None:
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(0))
     import_node()
     from shoal.node.runtime import startup
+    from shoal.node.runtime.process import plug_ins
 
-    sys.exit(startup.run(sys.argv[1:]))
+    status = startup.run(sys.argv[1:])
+    if plug_ins.are_loaded():  # they may rely on Python to close their files
+        sys.exit(status)
+    quick_exit(status)
 
 
 if __name__ == "__main__":

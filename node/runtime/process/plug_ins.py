@@ -19,6 +19,9 @@ from shoal.node.compatibility.deprecation import report_to
 
 ENTRY_POINTS = "shoal.commands"
 
+_loaded: list[str] = []
+"""The plug-ins whose import has begun."""
+
 
 class PlugInError(Exception):
     """A plug-in cannot be loaded. The message names it and gives the reason."""
@@ -33,6 +36,11 @@ def load(modules: Sequence[str]) -> None:
             _load(f"entry point {entry_point.name} = {entry_point.value}", entry_point.load)
     for name in modules:
         _load(f"load-commands {name}", partial(_import_file if _is_path(name) else import_module, name))
+
+
+def are_loaded() -> bool:
+    """Whether the code of any plug-in has run in this process."""
+    return bool(_loaded)
 
 
 def log_old_names(log: Callable[[str], None]) -> None:
@@ -78,6 +86,7 @@ def _load(what: str, importing: Callable[[], object]) -> None:
     from shoal.node.compatibility import old_names
 
     old_names.install()
+    _loaded.append(what)
     try:
         importing()
     except Exception as error:

@@ -35,6 +35,13 @@ def refusal(*directives: str) -> tuple[int, str]:
     return ended.returncode, ended.stderr.strip().splitlines()[-1]
 
 
+def test_a_file_that_a_plug_in_leaves_open_is_flushed_at_exit(tmp_path: Path, python_path: Path) -> None:
+    (python_path / "journal.py").write_text("file = open('journal', 'w')\nfile.write('loaded')\n")
+    with running_node(tmp_path, "--load-commands", "journal") as node:
+        assert node.stop() == 0
+        assert (node.directory / "journal").read_text() == "loaded"
+
+
 def test_the_example_is_a_command_like_any_other(tmp_path: Path) -> None:
     with (
         running_node(tmp_path / "ours", "--load-commands", "greeting") as node,
