@@ -125,6 +125,32 @@ class CommandEntry:
         """Whether it may add data, so that it must wait for eviction."""
         self.reset_statistics()
 
+    def unused_copy(self, handler: Handler) -> CommandEntry:
+        """Return an equal entry without statistics. This is much faster than unpacking the declaration."""
+        entry = object.__new__(CommandEntry)
+        entry.handler = entry._import_and_call if isinstance(handler, LazyFunction) else handler
+        entry.spec = self.spec
+        entry.skip = self.skip
+        entry.min_args = self.min_args
+        entry.max_args = self.max_args
+        entry.flag_bits = self.flag_bits
+        entry.is_direct = self.is_direct
+        entry.changes_client = self.changes_client
+        entry.is_metered = self.is_metered
+        entry.is_write = self.is_write
+        entry.key_position = self.key_position
+        entry.count_position = self.count_position
+        entry.key_slice = self.key_slice
+        entry.names_keys = self.names_keys
+        entry.changes_data = self.changes_data
+        entry.runs_in_scripts = self.runs_in_scripts
+        entry.script_at = self.script_at
+        entry.writes_any_key = self.writes_any_key
+        entry.uses_database = self.uses_database
+        entry.may_grow = self.may_grow
+        entry.reset_statistics()
+        return entry
+
     def _import_and_call(self, call: Call, *arguments: bytes) -> Reply:
         """Import a lazy handler, so that later calls reach it directly."""
         assert isinstance(self.spec.handler, LazyFunction)

@@ -17,6 +17,9 @@ from shoal.node.server.state.command_entry import CommandEntry
 
 _MAX_QUOTED_LENGTH = 128
 
+_templates: dict[str, CommandEntry] = {}
+"""An entry for each command, which the servers of one process copy. A declaration never changes."""
+
 
 class RenamingError(Exception):
     """An invalid `rename-command` directive."""
@@ -124,7 +127,11 @@ class CommandTable:
                 self.entries[name] = self.entries[name.upper()] = self._entry(spec, spec.handler)
 
     def _entry(self, spec: CommandSpec, handler: Handler) -> CommandEntry:
-        entry = CommandEntry(spec, handler)
+        template = _templates.get(spec.name)
+        if template is None or template.spec is not spec:
+            template = _templates[spec.name] = CommandEntry(spec, handler)
+            template.histogram_ns.clear()  # most of its memory
+        entry = template.unused_copy(handler)
         self.all_entries.append(entry)
         return entry
 

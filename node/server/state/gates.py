@@ -7,7 +7,6 @@ and every change of a directive updates the mask, so there is no list of inputs.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from copy import copy
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from shoal.node.commands.spec import Flag
@@ -208,7 +207,7 @@ class Gates:
         """The gates whose `closes` holds for a command with these flags."""
         mask = self._closing.get((entry, flags))
         if mask is None:
-            flagged = copy(entry)
+            flagged = entry.unused_copy(entry.handler)
             flagged.flag_bits = flags
             mask = self._closing[entry, flags] = self.mask(lambda gate: gate.closes(flagged))
         return mask

@@ -12,6 +12,8 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError, Reply, SetReply
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.session import CREDIT_BYTES, Session
 from tests.unit.server.client import World
 
@@ -27,6 +29,17 @@ def client(world):
 
 
 # --- command lookup ------------------------------------------------------------------------------------
+
+
+def test_a_new_table_has_the_declared_entries_whatever_became_of_an_earlier_one(world):
+    for entry in world.server.table.all_entries:
+        entry.is_direct = not entry.is_direct
+        entry.histogram_ns[0] += 1
+
+    for entry in CommandTable(()).all_entries:
+        declared = CommandEntry(entry.spec, entry.spec.handler)
+        for name in set(CommandEntry.__slots__) - {"handler"}:
+            assert getattr(entry, name) == getattr(declared, name), (entry.spec.name, name)
 
 
 @pytest.mark.parametrize(
