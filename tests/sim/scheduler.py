@@ -22,8 +22,9 @@ class Scheduler:
         heappush(self._queue, (self.now + delay if delay > 0 else self.now, self._sequence, action))
 
     def run_until(self, end: int, stop: Callable[[], bool] | None = None) -> None:
-        while self._queue and self._queue[0][0] <= end:
-            self.now, _, action = heappop(self._queue)
+        queue = self._queue
+        while queue and queue[0][0] <= end:
+            self.now, _, action = heappop(queue)
             action()
             if stop is not None and stop():
                 return

@@ -171,10 +171,13 @@ class Network:
         return [socket for socket in self.sockets if socket.host == host]
 
     def is_blocked(self, sender: Socket) -> bool:
-        path = sender.host, sender.peer.host
-        if sender.is_late or path[1] in self._without_power:
+        receiver = sender.peer.host
+        if sender.is_late or receiver in self._without_power:
             return True
-        return bool(self._blocked) and not self._blocked.isdisjoint(((*path, None), (*path, sender.port)))
+        if not self._blocked:
+            return False
+        paths = (sender.host, receiver, None), (sender.host, receiver, sender.port)
+        return not self._blocked.isdisjoint(paths)
 
     @property
     def is_partitioned(self) -> bool:

@@ -28,7 +28,7 @@ class Ending(Enum):
 
 
 class Node:
-    """`process`, `server` and `cluster` are replaced at each start. A dead node keeps the last ones."""
+    """Each start replaces `process`, `server`, `cluster` and `view`. A dead node keeps the last ones."""
 
     def __init__(self, network: Network, rng: Random, host: str, log: list[str], **directives: Any) -> None:
         self.name = self.host = host
@@ -67,10 +67,6 @@ class Node:
         return self.host, PORT
 
     @property
-    def view(self) -> ClusterView:
-        return self.cluster.view
-
-    @property
     def id(self) -> str:
         return self.view.myself.id
 
@@ -95,6 +91,7 @@ class Node:
     def listen(self) -> None:
         """The process calls this when it has loaded its files."""
         self.cluster = self.server.cluster
+        self.view: ClusterView = self.cluster.view
         self.network.listeners[self.address] = self.process.accept
         self.network.listeners[self.host, BUS_PORT] = self.process.runtime.bus.accept
         self.network.listeners[self.host, PLAIN_PORT] = self.process.accept_plain

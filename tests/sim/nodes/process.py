@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import starmap
 from random import Random
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
@@ -220,7 +221,8 @@ class Process:
                 self.later(due_ms - now, lambda: self.runtime.reactor.turn([]))
 
     def end_turn(self) -> None:
-        self._set_alarm()
+        if self.server.plain_ports:
+            self._set_alarm()
         if not self._is_turn_scheduled and (self.server.wants_turn or self.poller.poll()):
             self._is_turn_scheduled = True
             self.later(1, self._serve)
@@ -261,7 +263,8 @@ class _Reactor(Reactor):
 
     def finish_turn(self) -> None:
         ready, self._ready = self._ready, []
-        if not (ready and all(self._is_plain(*event) for event in ready) and self._finish_quickly()):
+        may_be_quick = ready and self.server.durable is not None
+        if not (may_be_quick and all(starmap(self._is_plain, ready)) and self._finish_quickly()):
             super().finish_turn()
         self._process.end_turn()
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager
 from math import inf
-from operator import attrgetter
 from types import coroutine
 from typing import Any
 
@@ -16,8 +15,6 @@ import trio
 
 Later = Callable[[int, Callable[[], None]], None]
 """Runs an action in a process after some milliseconds."""
-
-_cancel_called = attrgetter("cancel_called")
 
 
 class Cancelled(BaseException):
@@ -48,9 +45,11 @@ class Task:
         except Cancelled:
             return
 
-    @property
     def is_cancelled(self) -> bool:
-        return True in map(_cancel_called, self.scopes)
+        for scope in self.scopes:  # noqa: SIM110 (a generator would cost more than the rest of a wait)
+            if scope.cancel_called:
+                return True
+        return False
 
     def resume(self) -> None:
         Task.current = self
@@ -63,9 +62,9 @@ class Task:
 @coroutine
 def suspend() -> Generator[None, None, None]:
     task = Task.current
-    if not task.is_cancelled:
+    if not task.is_cancelled():
         yield
-    if task.is_cancelled:
+    if task.is_cancelled():
         raise Cancelled
 
 
@@ -86,7 +85,7 @@ class CancelScope:
     def __exit__(self, kind: type[BaseException] | None, *details: object) -> bool:
         self._owner.scopes.remove(self)
         self.tasks = []
-        self.cancelled_caught = kind is Cancelled and not self._owner.is_cancelled
+        self.cancelled_caught = kind is Cancelled and not self._owner.is_cancelled()
         return self.cancelled_caught
 
     def cancel(self) -> None:
@@ -182,4 +181,4 @@ def checkpoint() -> Coroutine[Any, Any, None]:
 
 def _milliseconds(seconds: float) -> int:
     """Every wait takes some time. Otherwise a busy task would stop the clock."""
-    return max(round(seconds * 1000), 1)
+    return round(seconds * 1000) if seconds > 0.001 else 1
