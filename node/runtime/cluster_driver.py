@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from shoal.cluster.bus.messages import is_light_publish
 from shoal.cluster.effects import Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged
 from shoal.cluster.events import Event, MessageReceived, Stopping, Tick
+from shoal.cluster.machine import ClusterMachine
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, BusLink
 from shoal.node.runtime.network.heartbeat import Heartbeat
@@ -29,6 +30,8 @@ class ClusterDriver:
         self.is_quiescent = False
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
+        self._is_sleeping = False
+        """Whether `run_ticks` waits for `_next_tick_ms`. Otherwise it is going to read the deadline anew."""
         self._deadline_moved = self._system.Event()
         self._heartbeat: Heartbeat | None = None
         self._links: Mapping[int, BusLink] = {}
@@ -134,12 +137,14 @@ class ClusterDriver:
                 await self._system.checkpoint()
             else:
                 self._deadline_moved = self._system.Event()
+                self._is_sleeping = True
                 with self._system.move_on_after(seconds):
                     await self._deadline_moved.wait()
+                self._is_sleeping = False
 
-    def reschedule(self, deadline_ms: float) -> None:
+    def reschedule(self, machine: ClusterMachine) -> None:
         """Bring the next tick forward if an event has made the deadline earlier."""
-        if deadline_ms < self._next_tick_ms:
+        if self._is_sleeping and machine.timer_deadline() < self._next_tick_ms:
             self._deadline_moved.set()
 
     def end_idle_mode(self) -> None:

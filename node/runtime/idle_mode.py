@@ -56,15 +56,17 @@ class IdleMode:
         self.has_cluster_work = False
         """Set this for activity that only the cluster state machine has to follow up."""
         self._counters = self._clients = (0, 0)
+        self._all_commands = self._passive_commands = 0
         self._active_ms = self._worked_ms = system.steady_ms()
         self._second = self._earlier_turns = 0
         self._ended = system.Event()
 
     def tick(self) -> None:
         """Look for pending periodic work, and update the mode."""
-        self.was_disturbed |= self._server.needs_ticks or self._has_work()
-        if self._server.cluster is not None and not self.was_disturbed:
-            self.has_cluster_work |= not self._server.cluster.machine.is_quiescent
+        if not self.was_disturbed:
+            self.was_disturbed = self._server.needs_ticks or self._has_work()
+        if self._server.cluster is not None and not (self.was_disturbed or self.has_cluster_work):
+            self.has_cluster_work = not self._server.cluster.machine.is_quiescent
         self.update()
 
     def update(self) -> None:
@@ -84,18 +86,23 @@ class IdleMode:
 
     def _note_activity(self, now_ms: int) -> None:
         server = self._server
-        commands = server.statistics.commands - sum([entry.calls for entry in self._passive])
-        counters = commands, server.keyspace.changes
+        if server.statistics.commands != self._all_commands:  # counting the calls is slow
+            self._all_commands = server.statistics.commands
+            self._passive_commands = sum([entry.calls for entry in self._passive])
+        counters = self._all_commands - self._passive_commands, server.keyspace.changes
         clients = server.statistics.connections_received, len(server.sessions)
         is_busy = self._turns_in(now_ms // 1000) > MAX_TURNS_PER_SECOND
-        is_in_protocol = server.cluster is not None and server.cluster.machine.has_own_work
         if counters != self._counters or self.was_disturbed or is_busy:
             self._active_ms = self._worked_ms = now_ms
-        elif clients != self._clients or self.has_cluster_work or is_in_protocol:
+        elif clients != self._clients or self.has_cluster_work or self._is_in_protocol():
             self._active_ms = now_ms
         self._counters = counters
         self._clients = clients
         self.was_disturbed = self.has_cluster_work = False
+
+    def _is_in_protocol(self) -> bool:
+        cluster = self._server.cluster
+        return cluster is not None and cluster.machine.has_own_work
 
     def _turns_in(self, second: int) -> int:
         turns = self._server.statistics.turns

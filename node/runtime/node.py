@@ -263,7 +263,7 @@ class NodeRuntime:
         cluster = server.cluster
         if cluster is not None and cluster.has_stepped:
             cluster.has_stepped = False
-            self.cluster_driver.reschedule(cluster.machine.timer_deadline())
+            self.cluster_driver.reschedule(cluster.machine)
 
     def _perform_all(self, effects: list[ServerEffect]) -> None:
         saves = self.config_saves
@@ -359,8 +359,10 @@ class NodeRuntime:
             seconds = max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
             with self.system.move_on_after(seconds):
                 await self._cron_wanted.wait()
-            has_slept_long = self.system.steady_ms() - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
-            self._cron_wanted, self._last_cron_ms = self.system.Event(), self.system.steady_ms()
+            now_ms = self.system.steady_ms()
+            has_slept_long = now_ms - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
+            self._last_cron_ms = now_ms
+            self._cron_wanted = self.system.Event()
             if self.server.cron_is_paused:
                 continue
             self._review_idle_mode()

@@ -43,7 +43,7 @@ from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.jobs.index_filling import fill_indexes
 from shoal.node.server.jobs.memory_usage import MemoryUsage
 from shoal.node.server.jobs.pop_returns import PopReturns
-from shoal.node.server.jobs.schedule import LOADING, NEVER, NOW, PAUSE, SCRIPT, Job, Schedule
+from shoal.node.server.jobs.schedule import LOADING, NEVER, NOW, PAUSE, SCRIPT, Job, Schedule, never
 from shoal.node.server.jobs.stepping import Stepping
 from shoal.node.server.jobs.timers import Timers
 from shoal.node.server.monitoring.command_logs import CommandLogs
@@ -280,7 +280,7 @@ class Server:
         plain = self.plain_ports
         imports = self.import_replies
         return [
-            Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=lambda: NEVER),
+            Job(self._tick, lambda: self.statistics.next_sample_ms, latest_ms=never),
             # First the script, so that the jobs which wait for it go on in the turn in which it ends.
             Job(script.resume, lambda: NOW if gates.is_script_suspended and script.wants_turn else NEVER),
             Job(expiry.run, lambda: expiry.next_ms, expiry.latest_ms, waits_for=SCRIPT),

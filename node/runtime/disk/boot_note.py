@@ -69,20 +69,23 @@ class BootNote:
 
     def end_turn(self) -> None:
         """`check`, and replace a missing note now. A kill before the next tick would leave us incomplete."""
-        self.check()
-        if not self._exists and self._server.durable is not None:
+        if self._exists:
+            self.check()
+        if not self._exists and self._server.durable is not None and self._server.aof.is_whole:
             self.tick()
 
     def tick(self) -> None:
         server, now_ms = self._server, self._server.keyspace.steady_ms
         state = server.cluster.machine.durable_state if server.cluster is not None else None
-        can_vouch = server.aof.has_all_writes and self._boot_id and not self._has_failed
-        if state is None or not (state.is_complete and can_vouch):
+        if state is None or not (self._can_vouch() and state.is_complete):
             self._delete()
-        elif state.marker is not None and state.marker != self._marker and self._may_write(now_ms):
+        elif (marker := state.marker) is not None and marker != self._marker and self._may_write(now_ms):
             self._written_ms = now_ms
             with suppress(OSError):  # an older note stays true
-                self._write(state.marker)
+                self._write(marker)
+
+    def _can_vouch(self) -> bool:
+        return self._server.aof.has_all_writes and bool(self._boot_id) and not self._has_failed
 
     def _may_write(self, now_ms: int) -> bool:
         """After a failed fsync, the kernel may drop what was written. Only a rewrite repairs that."""

@@ -54,6 +54,7 @@ from shoal.cluster.events import (
     WritesPaused,
 )
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
 from shoal.cluster.state.context import message_type
 from shoal.cluster.state.drain_records import Drain
@@ -144,6 +145,8 @@ class ClusterMode:
     ) -> None:
         self._context = context
         self.machine = machine
+        self.view = machine.view
+        """What this node knows about its cluster."""
         self._replication = replication
         replication.psync_server.tell_cluster = self.step
         self.loading_replicas: LoadingReplicas | None = None
@@ -221,11 +224,6 @@ class ClusterMode:
         self.step(DataLoaded(slots))
         self.update_gates()
 
-    @property
-    def view(self) -> ClusterView:
-        """What this node knows about its cluster."""
-        return self.machine.view
-
     def cached_report(self, key: Hashable, build: Callable[[ClusterView], Reply]) -> Reply:
         """Return `build(view)`, encoded once per step. After a failover, all clients ask at once."""
         if key not in self._cached_replies:
@@ -237,22 +235,28 @@ class ClusterMode:
         """Pass an event to the machine and queue its effects. A tick also reports the server's state."""
         if self.dropped_message_type is not None and self._is_dropped(event):
             return
-        if isinstance(event, Tick):  # before the step, so that nodes.conf has a new id first
-            self._replication.provenance.record_shard(self.machine.data_shard)
+        if isinstance(event, Tick):
+            self._tick(event)
+        else:
+            self.report_progress()
+            self._context.effects += self._step(event)
+
+    def _tick(self, event: Tick) -> None:
+        """Report the server's state, pass the tick to the machine, and run our own periodic work."""
+        # Before the step, so that nodes.conf has a new id first.
+        self._replication.provenance.record_shard(self.machine.data_shard)
         self.report_progress()
-        if isinstance(event, Tick):
-            self._report_replicas()
-            self._report_health()
-            self._wait_for_loading_replicas()
+        self._report_replicas()
+        self._report_health()
+        self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
-        if isinstance(event, Tick):
-            self.outage.update()
-            if not self.view.drains:
-                self._replication.last_copy.end_discard()
-            self._host_problems.check(self.save_error)
-            if self.trial_login is not None and (result := self.trial_login.poll()):
-                self._context.effects += self._step(result)
-            self._publish_sentinel_events()
+        self.outage.update()
+        if not self.view.drains:
+            self._replication.last_copy.end_discard()
+        self._host_problems.check(self.save_error)
+        if self.trial_login is not None and (result := self.trial_login.poll()):
+            self._context.effects += self._step(result)
+        self._publish_sentinel_events()
 
     def _wait_for_loading_replicas(self) -> None:
         """After a restart, delay serving while a replica is still loading data that may be newer."""
@@ -280,15 +284,19 @@ class ClusterMode:
             self.has_obsolete_files = True
         if was_durable != self.machine.is_durable:
             self.on_durable_mode_changed()
-        if isinstance(event, (Tick, MessageReceived)):
-            self._show_layout_in_force()
-        has_changed = not _VIEW_CHANGES.isdisjoint(map(type, effects))
-        if has_changed and self._single_shard is not None:
+        if self.view.desired_state is not None and isinstance(event, (Tick, MessageReceived)):
+            self._show_layout_in_force(self.view.desired_state.layout)
+        if effects and not _VIEW_CHANGES.isdisjoint(map(type, effects)):
+            self._apply_urgent_changes()
+        return effects
+
+    def _apply_urgent_changes(self) -> None:
+        """Apply those changes of the view that cannot wait for the end of the turn."""
+        if self._single_shard is not None:
             self._single_shard.update()
-        if has_changed and self.view.myself.is_replica:
+        if self.view.myself.is_replica:
             # The stream may open a slot and delete its keys within one turn. Reads must get ASK at once.
             self._served_slots.update(self.view, self._context.gates.paused_slots)
-        return effects
 
     def _publish_sentinel_events(self) -> None:
         for events in self._sentinel_events:
@@ -321,12 +329,11 @@ class ClusterMode:
         apply_config(self._context.config, self.settings)
         self.step(SettingsChanged())
 
-    def _show_layout_in_force(self) -> None:
+    def _show_layout_in_force(self, layout: Layout) -> None:
         """Copy the cluster's current layout to the directive, for CONFIG GET and CONFIG REWRITE."""
         config = self._context.config
-        desired = self.view.desired_state
-        if desired is not None and config.cluster_layout not in (None, desired.layout):
-            config.cluster_layout = desired.layout
+        if config.cluster_layout not in (None, layout):
+            config.cluster_layout = layout
 
     def request(self, request: AdminRequest) -> Reply:
         """Handle an operator's request. The reply is sent after all of its effects."""

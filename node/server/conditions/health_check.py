@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from shoal.cluster.events import HealthChanged
 from shoal.cluster.settings import max_busy_seconds
 from shoal.cluster.state.health import Health
-from shoal.node.server.conditions.condition import Condition, ServerParts
+from shoal.node.server.conditions.condition import Condition, ServerParts, render
 
 HEALTHY = HealthChanged()
 
@@ -24,7 +24,11 @@ def check(conditions: Iterable[Condition], server: ServerParts) -> HealthChanged
 
     A local fault takes precedence over being cut off from other nodes.
     """
-    reports = [each.health(server) for each in conditions if each.health and each.describe(server)]
+    gates = server.gates
+    possible = [each for each in conditions if each.when(gates)]
+    reports = [each.health(server) for each in possible if each.health and render(each.message, server)]
+    if not reports:
+        return HEALTHY
     unhealthy = [report for report in reports if report.health is not Health.OK]
     local_faults = [report for report in unhealthy if report.health is not Health.CUT_OFF]
     if not local_faults:

@@ -198,6 +198,8 @@ def in_doubt(server: ServerParts) -> str:
 
 @in_cluster
 def stalled_replicas(server: ServerParts, cluster: ClusterMode) -> str:
+    if not cluster.machine.stalled_replicas:
+        return ""
     names = ", ".join(subjects.stalled_replicas(server))
     return names and f"replication makes no progress to {names}"
 

@@ -92,12 +92,13 @@ class Confirmations(Tally):
         term = state.leading
         if stream.needs_marker:
             self._start_waiting(stream.needed_sequence)
-        if term is None or not self._may_send:
+        if term is None:
             return
         # Each shard counts its terms from 1, so an equal term of another shard is a new one.
         if marker is None or marker.term != term or marker.shard != state.shard:
-            self._begin_term(state, term)
-        elif stream.needs_marker:
+            if self._may_send:
+                self._begin_term(state, term)
+        elif stream.needs_marker and self._may_send:
             self._send(term, marker.shard, marker.members)
 
     def send_last_marker(self) -> None:
@@ -147,14 +148,14 @@ class Confirmations(Tally):
         """
         view = self._view
         marker = self._marker
-        if view.myself.slot_count or view.importing:
+        if marker is None or len(state.nodes) > 1 or view.myself.slot_count or view.importing:
             return False
         stages = {handoff.stage for handoff in view.handoffs.values()}
         is_migrating = bool(stages - {Stage.TRIMMING, Stage.DISCARDING})
         has_own_keys = not stages and len(self._context.keyspace) > 0
         if is_migrating or has_own_keys:
             return False
-        if marker is None or state.nodes | marker.ids != {view.myself.id}:
+        if state.nodes | marker.ids != {view.myself.id}:
             return False
         self._stream.confirmed_sequence = self.sequence
         self._unconfirmed.clear()
@@ -222,6 +223,9 @@ class Confirmations(Tally):
         marker = self._marker
         if marker is None or marker.term != state.leading or not self._may_send:
             return
+        if self._has_wanted_members(state, marker):
+            self._in_shard = state.nodes
+            return
         self._excuse_removed_members(state)
         holders = self._holders(marker, self._members_changed_at)
         position = marker.term, self._members_changed_at
@@ -235,6 +239,17 @@ class Confirmations(Tally):
         wanted = self._wanted_members(state, current)
         if wanted != current:
             self._send(marker.term, marker.shard, (current, wanted))
+
+    def _has_wanted_members(self, state: TermState, marker: Marker) -> bool:
+        """A quick test for the usual case, in which `_wanted_members` has no node to add or remove.
+
+        The members are exactly the shard's nodes, none is stalled or detached, and none is surplus.
+        """
+        ids, copies = marker.members[0]
+        if len(marker.members) > 1 or ids != state.nodes or state.detached or self._stalled:
+            return False
+        are_known = self._view.myself.id in ids and ids <= self._view.nodes.keys()
+        return are_known and copies == self._quorum_size and len(ids) < 2 * copies
 
     def _leave_joint_consensus(self, state: TermState, marker: Marker, holders: set[str]) -> None:
         """Name the new members alone, or the old ones again if too few new ones have the joint `marker`."""

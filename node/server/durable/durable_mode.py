@@ -160,11 +160,11 @@ class DurableMode:
         A replica instead reconnects if it has promised a new term, and sends a confirmation that it withheld.
         """
         context = self._context
-        if not self._cluster.machine.is_durable:
+        state = self._cluster.machine.durable_state
+        if state is None:
             return False
         self._follow_role()
         confirmations = self.confirmations
-        state = self.state
         if confirmations is None:
             self._replication.markers.is_promise_saved = not self._cluster.save_error
             if (link := self._replication.primary_link) is not None:
@@ -173,7 +173,8 @@ class DurableMode:
             return bool(context.effects)
         last = self._stream.marker
         gates = context.gates
-        self.mark_writes()
+        self._take_marker_requests()
+        confirmations.send_marker(state)
         is_unused = confirmations.confirm_if_unused(state)
         is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
@@ -211,15 +212,18 @@ class DurableMode:
             self._had_replicas_ms = max(self._had_replicas_ms, now_ms - SAMPLE_INTERVAL_MS)
         self._had_replicas = has_replicas
         lacks_replicas = now_ms - self._had_replicas_ms > RECONNECT_MS
+        waited_ms = confirmations.waited_ms
         problem = ""
         if not state.has_directive:
             problem = NO_DIRECTIVE
         elif state.is_recovering or (state.leading is None and state.nodes_ahead):
             problem = MAY_BE_OUTDATED
-        elif confirmations.waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
+        elif waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
         may_be_stalled = has_replicas or gates.confirmations_stalled  # a stall outlasts the stalled link
-        gates.confirmations_stalled = self._is_stalled(confirmations) and may_be_stalled and not problem
+        is_stalled = self._is_stalled(waited_ms) and may_be_stalled and not problem
+        if is_stalled != gates.confirmations_stalled:  # assigning to the gates is slow
+            gates.confirmations_stalled = is_stalled
         if problem:
             cannot_confirm = problem == UNCONFIRMED
         else:
@@ -235,13 +239,13 @@ class DurableMode:
             self._cleaned_up_ms = now_ms
             self.held.forget_closed()
 
-    def _is_stalled(self, confirmations: Confirmations) -> bool:
+    def _is_stalled(self, waited_ms: int) -> bool:
         """Whether no waiting write has been confirmed for too long. Replicas that only lag do not count."""
         now_ms = self._context.keyspace.steady_ms
         if self._stream.confirmed_sequence != self._last_confirmed:
             self._last_confirmed = self._stream.confirmed_sequence
             self._last_confirmed_ms = now_ms
-        return min(confirmations.waited_ms, now_ms - self._last_confirmed_ms) > BACKPRESSURE_MS
+        return waited_ms > BACKPRESSURE_MS and now_ms - self._last_confirmed_ms > BACKPRESSURE_MS
 
     def _set_gates(self, problem: str, *, lacks_replicas: bool, cannot_confirm: bool) -> None:
         gates = self._context.gates

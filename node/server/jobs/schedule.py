@@ -12,6 +12,11 @@ NOW, NEVER = -1, 1 << 62
 SCRIPT, LOADING, PAUSE = 1, 2, 4
 
 
+def never() -> int:
+    """The `latest_ms` of a job that always waits for a turn that starts anyway."""
+    return NEVER
+
+
 class Job(NamedTuple):
     """Times are on the steady clock. Each full turn asks for `due_ms`, so it must be cheap."""
 
@@ -29,6 +34,8 @@ class Schedule:
     def __init__(self, gates: Gates, jobs: Sequence[Job]) -> None:
         self._gates, self._jobs = gates, [(job.due_ms, job) for job in jobs]
         self._work = [job.work for job in jobs]
+        self._waking_jobs = [(job.due_ms, job) for job in jobs if job.latest_ms is not never]
+        self._waking_work = [job.work for _, job in self._waking_jobs]
 
     def only(self, run: Callable[[], object]) -> Schedule:
         """A schedule with just one of the jobs, which is cheaper to ask."""
@@ -44,7 +51,7 @@ class Schedule:
 
     def next_ms(self, until_ms: int = NEVER) -> int:
         """When a job needs a turn, or `until_ms` if that is earlier."""
-        for ask, job in compress(self._jobs, self._work):
+        for ask, job in compress(self._waking_jobs, self._waking_work):
             if (due_ms := ask()) < until_ms:
                 latest_ms = due_ms if job.latest_ms is None else job.latest_ms()
                 if latest_ms < until_ms and not (job.waits_for and self._holds(job)):

@@ -46,6 +46,8 @@ class Timers:
         self._context, self._keyspace, self._session = context, context.keyspace, session
         self._table, self._admits, self._runner, self._blocked = table, admits, runner, blocked
         self._due_ms = dict.fromkeys(TIMERS, 0)
+        self._awaited_types = {name.encode() for timer in TIMERS for name in timer.for_types}
+        self._all_await_types = all(timer.for_types for timer in TIMERS)
         self.next_ms = 0 if TIMERS else NEVER
         self.latest_ms = NEVER
         """A timer that rests, or whose period is a tick or longer, wakes no idle node."""
@@ -55,7 +57,28 @@ class Timers:
         """What `Keyspace.changes` is unless the running timer has written directly."""
 
     def run(self) -> None:
-        steady_ms, self.latest_ms, self.needs_ticks = self._keyspace.steady_ms, NEVER, False
+        steady_ms = self._keyspace.steady_ms
+        self.latest_ms = NEVER
+        self.needs_ticks = False
+        if self._are_all_resting():
+            self._skip_due(steady_ms)
+        else:
+            self._call_due(steady_ms)
+        self.next_ms = min(self._due_ms.values())
+
+    def _are_all_resting(self) -> bool:
+        """Whether every timer waits for a type, and the node has no data that could wake one."""
+        keyspace = self._keyspace
+        if not self._all_await_types or keyspace.module_data or keyspace.own_data:
+            return False
+        return self._awaited_types.isdisjoint(keyspace.value_types)
+
+    def _skip_due(self, steady_ms: int) -> None:
+        for timer, due_ms in self._due_ms.items():
+            if steady_ms >= due_ms:
+                self._due_ms[timer] = steady_ms + timer.every_ms
+
+    def _call_due(self, steady_ms: int) -> None:
         for timer, due_ms in self._due_ms.items():
             is_awake = self._is_awake(timer)
             if steady_ms >= due_ms:
@@ -63,7 +86,6 @@ class Timers:
             if is_awake and (self._due_ms[timer] == NOW or timer.every_ms < SAMPLE_INTERVAL_MS):
                 self.latest_ms = min(self.latest_ms, self._due_ms[timer])
             self.needs_ticks |= is_awake
-        self.next_ms = min(self._due_ms.values())
 
     def execute_in(self, database: Database, *args: bytes) -> Reply:
         """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""

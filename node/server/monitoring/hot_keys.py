@@ -82,7 +82,8 @@ class KeyRates:
 
     def tick(self) -> None:
         """Complete the window if it is due, and undo the thinning of the last tick."""
-        self.count_samples()
+        if self.samples:
+            self.count_samples()
         self._weight, self._taken = 1, 0
         config, duration_ms = self._config, self._keyspace.steady_ms - self._began_ms
         if duration_ms < 0:  # the first turn has set the monotonic clock

@@ -15,6 +15,8 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 
 PREFIX = b"marker="
 FIELD = b"shoal-marker"
+_MEMORY = Persistence.MEMORY
+"""Every turn needs it, and looking up a member of an enum is slow."""
 
 
 def marker_command(text: Marker | int) -> bytes:
@@ -57,18 +59,17 @@ class MarkerLog:
 
     @property
     def persistence(self) -> Persistence:
-        config, aof = self._context.config, self._aof
-        if self.promised is None:
-            return Persistence.MEMORY
+        aof = self._aof
         if self.has_stopped:
-            return Persistence.SHUTDOWN
-        is_synced = aof.syncs_always and not config.no_appendfsync_on_rewrite
-        return Persistence.AOF if is_synced and aof.is_whole and aof.error is None else Persistence.MEMORY
+            return _MEMORY if self.promised is None else Persistence.SHUTDOWN
+        if not aof.syncs_always or self._context.config.no_appendfsync_on_rewrite or self.promised is None:
+            return _MEMORY
+        return Persistence.AOF if aof.is_whole and aof.error is None else _MEMORY
 
     def report_persistence(self) -> Persistence:
         """`persistence` for the cluster state machine, which may then save its position."""
         persistence = self.persistence
-        self.may_have_saved_position |= persistence is not Persistence.MEMORY
+        self.may_have_saved_position |= persistence is not _MEMORY
         return persistence
 
     @property

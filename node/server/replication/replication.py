@@ -138,35 +138,39 @@ class Replication:
 
     def progress(self, primary: str | None = None) -> ReplicationProgress:
         """Report the offset and the state of the primary link to the cluster. `primary` is a node id."""
-        link, persistence = self.primary_link, self.markers.report_persistence()
+        link = self.primary_link
+        has_aof = self._context.config.appendonly
         if link is None:
-            return ReplicationProgress(
-                self.history.offset,
-                primary=primary,
-                marker=self.stream.marker,
-                persistence=persistence,
-                noted_marker=self.markers.noted,
-                has_current_files=self._has_current_files,
-                has_aof=self._context.config.appendonly,
-            )
+            is_link_up = False
+            last_seen_ms = link_opened_ms = None
+            may_take_over_early = True
+            noted_marker = self.markers.noted
+        else:
+            is_link_up = link.is_connected
+            last_seen_ms = link.last_seen_ms
+            link_opened_ms = link.opened_ms
+            is_shutting_down = self._context.gates.pause.shutdown_until_ms
+            may_take_over_early = not (link.has_discarded_input or is_shutting_down)
+            noted_marker = None
+        if has_aof:
+            has_current_files = self._aof.is_whole and self._aof.error is None
+        else:
+            is_saved = self._rdb.changes_saved == self._context.keyspace.changes
+            has_current_files = is_saved or self._rdb.has_final_snapshot
+        # This runs before every event of the cluster, and keywords would double the cost of the call.
         return ReplicationProgress(
             self.history.offset,
-            link.is_connected,
-            link.last_seen_ms,
+            is_link_up,
+            last_seen_ms,
             primary,
-            marker=self.stream.marker,
-            persistence=persistence,
-            may_take_over_early=not (link.has_discarded_input or self._context.gates.pause.shutdown_until_ms),
-            has_current_files=self._has_current_files,
-            has_aof=self._context.config.appendonly,
-            primary_link_opened_ms=link.opened_ms,
+            self.stream.marker,
+            may_take_over_early,
+            self.markers.report_persistence(),
+            noted_marker,
+            has_current_files,
+            has_aof,
+            link_opened_ms,
         )
-
-    @property
-    def _has_current_files(self) -> bool:
-        if self._context.config.appendonly:
-            return self._aof.is_whole and self._aof.error is None
-        return self._rdb.has_final_snapshot or self._rdb.changes_saved == self._context.keyspace.changes
 
     def link_by_id(self, link_id: int) -> PrimaryLink | None:
         """Return the primary link if it still uses this connection."""

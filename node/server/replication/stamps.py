@@ -102,8 +102,8 @@ class Stamps:
             timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
             self._stamped_changes = self._changes
             self._is_from_files = self._is_ahead_of_primary = False
-        if timeline.stamp and not is_promotion:
-            timeline = timeline._replace(confirmed=self._confirmed())
+        if timeline.stamp and not is_promotion and (confirmed := self._confirmed()) != timeline.confirmed:
+            timeline = timeline._replace(confirmed=confirmed)
         if (commands := self._record(timeline)) and self._stream.is_recording:
             self._stream.forward(commands)
 

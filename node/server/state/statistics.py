@@ -19,23 +19,29 @@ MAX_ERROR_CODES = 128
 class Rate:
     """How fast a counter rises, over the last second and a half."""
 
-    __slots__ = ("_last", "_last_ms", "_rates", "per_second")
+    __slots__ = ("_last", "_last_ms", "_rates")
 
     def __init__(self) -> None:
         self._rates: deque[float] = deque(maxlen=SAMPLES)
         self._last = 0
         self._last_ms = 0
-        self.per_second = 0.0
+
+    @property
+    def per_second(self) -> float:
         """The average of the samples."""
+        return sum(self._rates) / len(self._rates) if self._rates else 0.0
 
     def record(self, steady_ms: int, count: int) -> None:
         """Sample the counter. An interval in which it was reset is skipped."""
         elapsed_ms = steady_ms - self._last_ms
         if self._last_ms and elapsed_ms > 0 and count >= self._last:
-            intervals = min(max(elapsed_ms // SAMPLE_INTERVAL_MS, 1), SAMPLES)  # a resting node skips ticks
-            self._rates.extend([(count - self._last) * 1000 / elapsed_ms] * intervals)
-            self.per_second = sum(self._rates) / len(self._rates)
-        self._last, self._last_ms = count, steady_ms
+            rate = (count - self._last) * 1000 / elapsed_ms
+            if elapsed_ms < 2 * SAMPLE_INTERVAL_MS:
+                self._rates.append(rate)
+            else:  # a resting node skips ticks
+                self._rates.extend([rate] * min(elapsed_ms // SAMPLE_INTERVAL_MS, SAMPLES))
+        self._last = count
+        self._last_ms = steady_ms
 
 
 class Statistics:

@@ -65,6 +65,7 @@ class NodeOnStage:
         self.bus = self.node.bus = Recorder(self.disk)  # type: ignore[assignment]
         cluster = join_cluster(self.server, ClusterSettings(), Random(7), None, START_MS)
         cluster.machine = stage.machine
+        cluster.view = stage.machine.view
         self.config_saves = NodesFileSaves(cluster, file, log, is_saved=True, clock=lambda: self.now)
         self.node.use_nodes_file_saves(self.config_saves)
 
