@@ -112,8 +112,10 @@ def _reaches_majority(view: ClusterView, lost: list[Node]) -> bool:
     if view.voters.is_primaries:
         missing = sum(node.owns_slots for node in lost) if lost else 0
         return view.size - missing >= view.quorum
-    remaining = view.nodes.keys() - {node.id for node in lost} if lost else view.nodes.keys()
-    return view.size > 0 and view.is_majority(remaining)
+    groups = view.voters.groups
+    if not lost and len(groups) == 1 and view.nodes.keys() >= groups[0]:
+        return view.size > 0  # all voters are left
+    return view.size > 0 and view.is_majority(view.nodes.keys() - {node.id for node in lost})
 
 
 def delay_start(context: Context) -> None:

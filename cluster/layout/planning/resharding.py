@@ -88,6 +88,8 @@ def _slot_list(group: Group) -> list[int]:
 
 def shards_that_would_evict(inventory: Inventory) -> list[Group]:
     """Estimate which shards the rest of the drain pushes over `maxmemory`, assuming slots of equal size."""
+    if not any(shard.primary.status.evicts_above for shard in inventory.shards):
+        return []
     draining = shards_to_drain(inventory)
     if not (draining and inventory.covers_all_slots):
         return []
