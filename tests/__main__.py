@@ -57,7 +57,9 @@ It would also retry a test that has ended its worker."""
 WAITING = tuple(
     f"tests/{name}" for name in ("cli", "clients", "embedded", "observing", "processes", "torture")
 )
-"""These mostly wait for real nodes, so they get many workers. The others compute in the gaps."""
+"""These mostly wait for real nodes. The others compute in the gaps."""
+WAITING_WORKERS = min((os.cpu_count() or 1) + 1, 5)
+"""Nodes and their clients use CPU time for as long as they run. So tests that delay each other cost more."""
 ARCHITECTURE = "tests/architecture"
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
@@ -101,7 +103,7 @@ class Lane(IntEnum):
     """The stages of a lane run in turn, and the lanes run side by side. The value is the lane's niceness."""
 
     FOREGROUND = 0
-    BACKGROUND = 5
+    BACKGROUND = 8
     """For checks that mostly compute. They give way to real nodes, but their own time limits still hold."""
     IDLE = 19
     """For simulations, which have no time limit. They take the CPU time that the other lanes leave."""
@@ -170,14 +172,14 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
     in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, *WAITING)]
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
-        "processes": Stage((*rest, "-n", "5", *WAITING)),
+        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *WAITING)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
         "plain-seeds": Stage(
             ("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), lane=Lane.IDLE
         ),
-        "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}, Lane.BACKGROUND),
+        "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
     }
     if sys.platform == "linux":
         stand_in = str(ROOT / "tests/without_linux")
