@@ -75,8 +75,11 @@ def build() -> None:
 
 
 def without_sanitizers() -> dict[str, str]:
-    """The environment for Redis and Valkey, which the preloaded libraries would crash."""
-    return os.environ | {"LD_PRELOAD": ""}
+    """The environment for programs without instrumented code.
+
+    The preloaded libraries would crash Redis and Valkey, and make pure Python three times slower.
+    """
+    return os.environ | {"LD_PRELOAD": "", "PYTHONMALLOC": ""}
 
 
 def library(name: str) -> str:

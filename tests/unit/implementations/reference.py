@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import os
 import pickle
 import subprocess
 import sys
@@ -16,6 +15,7 @@ from pathlib import Path
 from shoal.node import builtin_commands
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.server.monitoring import meter
+from tests.sanitize import without_sanitizers
 
 Outcome = dict[str, object]
 Scenario = Callable[..., Iterable[Outcome]]
@@ -59,7 +59,7 @@ def start() -> Iterator[Reference]:
     with subprocess.Popen(
         [sys.executable, "-m", __name__],
         cwd=Path(__file__).parents[3],
-        env=os.environ | {"SHOAL_PURE": "1"},
+        env=without_sanitizers() | {"SHOAL_PURE": "1"},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     ) as process:
