@@ -27,6 +27,13 @@ ASAN_OPTIONS = (
     "abort_on_error=1",
 )
 COMPILED = {"SHOAL_PURE": "0", "SHOAL_REQUIRE_COMPILED": "1"}
+ONLY_PYTHON = (
+    "expiry/test_key_expiry.py::TestExpiriesChanges",
+    "structures/test_score_index.py",
+    "structures/test_table.py::TestLargeTable",
+    "structures/test_table_changes.py",
+)
+"""Slow tests of structures that are Python in both builds. They run no instrumented code."""
 SHORT = (
     *("-m", "not peers"),
     "tests/modules/probabilistic/test_types.py::test_a_damaged_header_is_refused_or_usable",
@@ -46,6 +53,7 @@ SHORT = (
     "tests/unit/resp/test_parser.py",
     "tests/unit/resp/test_writer.py",
     "tests/unit/runtime/native",
+    *(f"--deselect=tests/unit/dataset/{tests}" for tests in ONLY_PYTHON),
 )
 
 
