@@ -224,7 +224,7 @@ def _commit(root: Path) -> bytes:
 
 def chosen_stages(arguments: list[str], seed: str) -> Stages:
     """The stages that a command line asks for."""
-    pytest = ("-m", "pytest", f"--hypothesis-seed={seed}")
+    pytest = (*selection.PYTEST, f"--hypothesis-seed={seed}")
     match arguments:
         case [] | ["quick"]:
             return quick_stages(pytest)
@@ -306,7 +306,7 @@ def main(arguments: list[str]) -> int:
 
 def _compile_tests() -> None:
     """Cache the tests' bytecode, or all workers would compile them at once. The workers report any errors."""
-    command = [sys.executable, "-m", "pytest", "--collect-only"]
+    command = [sys.executable, *selection.PYTEST, "--collect-only"]
     subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
 
 

@@ -72,7 +72,7 @@ def main(arguments: list[str]) -> int:
     }
     # The default capture mode would lose the report of a process that aborts.
     defaults = ("--capture=sys", "-o", "testpaths=tests/unit", "-m", selection.ALL)
-    command = [sys.executable, "-m", "pytest", *defaults, *arguments]
+    command = [sys.executable, *selection.PYTEST, *defaults, *arguments]
     return subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | variables).returncode
 
 

@@ -19,6 +19,11 @@ ALL = f"({QUICK}) or {REST}"
 SEED = "1"
 """The quick run checks an installation or a change, so it must not fail by chance."""
 
+_PLUGINS = ("xdist", "timeout", "hypothesispytest", "pytest_trio.plugin", "shoal.cli.pytest_plugin.plugin")
+PYTEST = ("-m", "pytest", "--disable-plugin-autoload", *(f"-p{name}" for name in _PLUGINS))
+"""Python's arguments for a run. If pytest finds a plugin by itself, it rewrites the assertions of its whole
+package. For Shoal and Hypothesis, that means compiling a thousand modules a second time, into slower code."""
+
 _SIMULATIONS = Path(__file__).with_name("sim")
 _FILE_IS_NOT_QUICK = re.compile(
     r"^pytestmark = (\[\n)?.*(mark\.(slow|processes|peers)\b|needs(_packages)?\()", re.MULTILINE
