@@ -13,6 +13,7 @@ import pytest
 
 from tests import __main__ as runner
 from tests.optional import needs_program
+from tests.selection import PYTEST
 
 
 def test_the_long_run_is_the_linters_the_quick_run_and_the_rest():
@@ -43,8 +44,9 @@ def test_a_checkout_without_links_is_told_how_to_restore_them(tmp_path):
 @cache
 def collected(*arguments):
     command = [sys.executable, *arguments, "--collect-only", "-p", "no:cacheprovider"]
-    output = subprocess.check_output(command, cwd=runner.ROOT, text=True)
-    return sorted(line for line in output.splitlines() if line.startswith("tests/") and "::" in line)
+    done = subprocess.run(command, cwd=runner.ROOT, stdout=subprocess.PIPE, text=True)
+    assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), done.stdout
+    return sorted(line for line in done.stdout.splitlines() if line.startswith("tests/") and "::" in line)
 
 
 def selected_by(stage):
@@ -56,7 +58,7 @@ def test_each_test_is_either_in_the_quick_run_or_in_the_rest():
     quick = selected_by("pytest")
     architecture = set(selected_by("architecture")) - set(quick)
     rest = [*architecture, *selected_by("processes"), *selected_by("slow")]
-    assert quick and rest and sorted(quick + rest) == collected("-m", "pytest", "tests")
+    assert quick and rest and sorted(quick + rest) == collected(*PYTEST, "tests")
 
 
 @pytest.mark.processes
@@ -74,10 +76,12 @@ def test_a_test_that_is_named_runs_although_it_is_not_quick(request):
 
 @pytest.mark.processes
 def test_the_quick_run_touches_every_folder_that_has_tests_without_other_servers():
-    def folders(tests):
-        return {Path(test.partition("::")[0]).parent for test in tests}
+    def files(tests):
+        return {Path(test.partition("::")[0]) for test in tests}
 
-    assert folders(collected("-m", "pytest", "-m", "not peers")) == folders(selected_by("pytest"))
+    touched = {file.parent for file in files(selected_by("pytest"))}
+    others = [file for file in files(collected(*PYTEST, "tests")) if file.parent not in touched]
+    assert not others or collected(*PYTEST, "-m", "not peers", *others) == []
 
 
 def test_only_the_long_runs_draw_a_new_seed(monkeypatch):
