@@ -15,13 +15,11 @@ INTERRUPTED = 130
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit status. Without arguments, run the command line and exit."""
-    if arguments is None:
-        quick_exit(main(sys.argv[1:]))
+    """Run one command and return its exit status."""
     try:
         from shoal.cli.running import run  # Ctrl-C may come while the tool is still being imported
 
-        return run(arguments)
+        return run(sys.argv[1:] if arguments is None else arguments)
     except KeyboardInterrupt:
         signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C has nothing left to stop
         from shoal.cli.console.terminal import print_stderr
@@ -30,5 +28,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return INTERRUPTED
 
 
+def script() -> None:
+    """Run the command line, and end the process. A program that goes on afterwards must call `main`."""
+    quick_exit(main())
+
+
 if __name__ == "__main__":
-    sys.exit(main())
+    script()

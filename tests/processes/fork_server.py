@@ -27,7 +27,7 @@ def load_node() -> Main:
 
 def load_tool() -> Main:
     """The tool imports each command on first use. These bring most of what the others need."""
-    from shoal.cli.main import main
+    from shoal.cli.main import script
 
     for name in (
         "running",
@@ -39,7 +39,7 @@ def load_tool() -> Main:
     ):
         import_module(f"shoal.cli.{name}")
     gc.freeze()  # a collection would write to every object, and so copy all pages
-    return main
+    return script
 
 
 def serve(name: str, main: Main, connection: Connection) -> None:

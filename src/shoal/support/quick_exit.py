@@ -22,6 +22,7 @@ def quick_exit(status: int) -> NoReturn:
     """Exit without finalizing the objects that still exist. The caller must have closed its files.
 
     As with `sys.exit`, the stack unwinds, threads are joined, exit handlers run and output is flushed.
+    Call this only where nothing catches SystemExit: `status` is final.
     """
 
     def leave() -> None:
