@@ -146,7 +146,6 @@ class ClusterMode:
         self._context = context
         self.machine = machine
         self.view = machine.view
-        """What this node knows about its cluster."""
         self._replication = replication
         replication.psync_server.tell_cluster = self.step
         self.loading_replicas: LoadingReplicas | None = None
