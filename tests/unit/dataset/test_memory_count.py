@@ -62,6 +62,9 @@ def count_by_allocator_figure() -> dict[str, float]:
         gc.collect()
         counted, full = world.server.keyspace.data_bytes, measure()
         client("FLUSHALL", "SYNC")
+        if not IS_COMPILED:  # the first key allocates the lists of all slots, which belong to no key
+            client("SET", "key", 1)
+            client("DEL", "key")
         gc.collect()
         ratios[name] = counted / (full - measure())
     return ratios
