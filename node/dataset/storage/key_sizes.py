@@ -24,6 +24,9 @@ EXPIRY_BYTES = DICT_ITEM_BYTES + 136
 SLOT_BYTES = 320
 """A table with its first key."""
 
+_NO_SIZES = [0] * SLOT_COUNT
+"""Shared by all stores until their first key."""
+
 
 class KeySizes:
     """Its methods that change the count return the difference."""
@@ -31,7 +34,7 @@ class KeySizes:
     def __init__(self, expiries: ExpiryIndex) -> None:
         self._expiries = expiries
         self.total = self.expiring = 0
-        self.by_slot = [0] * SLOT_COUNT
+        self.by_slot = _NO_SIZES
         self.by_group: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         """The last count of each value that is not a `bytes`."""
 
@@ -67,6 +70,8 @@ class KeySizes:
             del self.by_group[group]
 
     def _add(self, slot: int, added: int) -> int:
+        if self.by_slot is _NO_SIZES:
+            self.by_slot = _NO_SIZES.copy()
         before = self.by_slot[slot]
         after = (before or SLOT_BYTES) + added
         if after == SLOT_BYTES:  # its last key is gone

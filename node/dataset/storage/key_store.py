@@ -32,6 +32,8 @@ from shoal.node.dataset.types.values import Value
 # All empty slots and groups share these. They must stay empty.
 _NO_KEYS: Table[Value] = Table()
 _NO_NUMBERS: dict[bytes, int] = {}
+_NO_TABLES = [_NO_KEYS] * SLOT_COUNT
+"""Shared by all stores until their first key. Most databases never get one."""
 
 
 class KeyStore:
@@ -43,7 +45,7 @@ class KeyStore:
 
     def __init__(self, keyspace: KeyspaceState) -> None:
         self.keyspace = keyspace
-        self.tables = [_NO_KEYS] * SLOT_COUNT
+        self.tables = _NO_TABLES
         self.expiries = ExpiryIndex()
         self.cursors: list[KeyCursor] = []
         self._size = 0
@@ -173,6 +175,8 @@ class KeyStore:
         group = slot >> GROUP_SHIFT
         if self._access_times[group] is _NO_NUMBERS:
             self._access_times[group], self._frequencies[group] = {}, {}
+        if self.tables is _NO_TABLES:
+            self.tables = _NO_TABLES.copy()
         self.tables[slot] = Table()
         return self.tables[slot]
 
