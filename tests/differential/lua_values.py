@@ -6,6 +6,8 @@ from hypothesis import strategies as st
 
 LuaValue = None | bool | float | bytes | list["LuaValue"] | dict[bytes, "LuaValue"]
 
+_ESCAPES = [b"\\%03d" % byte for byte in range(256)]
+
 numbers = st.one_of(
     st.integers(-70000, 70000).map(float),
     st.integers(-(1 << 63), 1 << 64).map(float),
@@ -39,7 +41,7 @@ def literal(value: LuaValue) -> bytes:
         case float():
             return b"(-0.0)" if value == 0 and str(value)[0] == "-" else b"(%.17g)" % value
         case bytes():
-            return b'"' + b"".join(b"\\%03d" % byte for byte in value) + b'"'
+            return b'"' + b"".join(map(_ESCAPES.__getitem__, value)) + b'"'
         case list():
             return b"{" + b",".join(map(literal, value)) + b"}"
         case dict():

@@ -60,21 +60,19 @@ def test_cjson_round_trip_matches_redis(both: Both, value: LuaValue) -> None:
     check(both, b"return all(cjson.decode(cjson.encode(" + literal(value) + b")))")
 
 
+json_values = st.recursive(
+    st.one_of(st.none(), st.booleans(), st.floats(), st.integers(-(10**18), 10**18), st.text(max_size=8)),
+    lambda item: st.one_of(
+        st.lists(item, max_size=5), st.dictionaries(st.text(max_size=4), item, max_size=4)
+    ),
+    max_leaves=10,
+)
+
+
 @generated
 @given(data=st.data())
 def test_cjson_decodes_valid_and_damaged_input_as_redis_does(both: Both, data: st.DataObject) -> None:
-    inner = st.one_of(
-        st.none(), st.booleans(), st.floats(), st.integers(-(10**18), 10**18), st.text(max_size=8)
-    )
-    value = data.draw(
-        st.recursive(
-            inner,
-            lambda item: st.one_of(
-                st.lists(item, max_size=5), st.dictionaries(st.text(max_size=4), item, max_size=4)
-            ),
-            max_leaves=10,
-        )
-    )
+    value = data.draw(json_values)
     text = json.dumps(value, ensure_ascii=data.draw(st.booleans())).encode("utf-8", "surrogatepass")
     check(both, b"return all(cjson.decode(ARGV[1]))", text)
     at = data.draw(st.integers(0, len(text)))
