@@ -31,7 +31,7 @@ class ClusterDriver:
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
         self._is_sleeping = False
-        """Whether `run_ticks` waits for `_next_tick_ms`. Otherwise it is going to read the deadline anew."""
+        """Whether `run_ticks` waits for `_next_tick_ms`. Otherwise it is about to read the deadline again."""
         self._deadline_moved = self._system.Event()
         self._heartbeat: Heartbeat | None = None
         self._links: Mapping[int, BusLink] = {}

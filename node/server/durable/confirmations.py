@@ -223,10 +223,9 @@ class Confirmations(Tally):
         marker = self._marker
         if marker is None or marker.term != state.leading or not self._may_send:
             return
-        if self._has_wanted_members(state, marker):
-            self._in_shard = state.nodes
-            return
         self._excuse_removed_members(state)
+        if self._has_wanted_members(state, marker):
+            return
         holders = self._holders(marker, self._members_changed_at)
         position = marker.term, self._members_changed_at
         is_agreed = state.agreed_marker is not None and state.agreed_marker.position == position
