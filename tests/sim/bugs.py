@@ -33,6 +33,8 @@ class Bug:
     trial: Callable[[int], Any] | None
     """For a bug that a preset finds: the trial for each seed."""
     lasting_fault: str
+    first_seed: int
+    """The search tries this one first. If it stops exposing the bug, the search only takes longer."""
 
     def is_likely_with(self, options: Options) -> bool:
         return (
@@ -73,6 +75,7 @@ def bug(
     needs: Callable[[Options], object] = lambda options: True,
     feature: str = "",
     trial: Callable[[int], Any] | None = None,
+    first_seed: int = 0,
     **directives: object,
 ) -> Callable[[Plant], Plant]:
     """Register a bug, with the faults, operations, story and directives that provoke it."""
@@ -91,6 +94,7 @@ def bug(
             tuple(feature.split()),
             trial,
             lasting_fault,
+            first_seed,
         )
         return plant
 

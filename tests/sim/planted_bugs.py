@@ -132,7 +132,7 @@ def trust_data_after_changing_shards(patch: MonkeyPatch) -> None:
     patch.setattr(own_role, "become_replica", become_replica)
 
 
-@bug("competes without the data", operation="move_replica", appendonly=True)
+@bug("competes without the data", operation="move_replica", appendonly=True, first_seed=16)
 def trust_any_data_after_a_restart(patch: MonkeyPatch) -> None:
     genuine = ClusterMachine._start
 
@@ -176,7 +176,7 @@ def serve_without_links(patch: MonkeyPatch) -> None:
 # Reports of lost writes
 
 
-@bug("silently discards", fault="partition")
+@bug("silently discards", fault="partition", first_seed=4)
 def discard_writes_silently(patch: MonkeyPatch) -> None:
     patch.setattr(LostWrites, "_warn", _do_nothing)
 
@@ -236,7 +236,7 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:", fault="pause", operation="reshard_by_key")
+@bug("lost:", fault="pause", operation="reshard_by_key", first_seed=29)
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
 
@@ -249,7 +249,7 @@ def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     patch.setattr(open_slots, "keep_lost_keys", delete_keys)
 
 
-@bug("lost:", operation="reshard_by_key", needs=lambda options: options.script_share)
+@bug("lost:", operation="reshard_by_key", needs=lambda options: options.script_share, first_seed=4)
 def hold_a_script_only_for_its_declared_keys(patch: MonkeyPatch) -> None:
     def keys_to_write(commands):
         return [argv[position] for entry, argv in commands for position in entry.spec.key_positions(argv)]
@@ -311,7 +311,7 @@ def count_replicas_that_have_not_acknowledged(patch: MonkeyPatch) -> None:
     patch.setattr(ReplicationStream, "count_acknowledged", lambda stream, offset: len(stream.attached))
 
 
-@bug("but other data|lost:|WAIT counted", operation="fail_over")
+@bug("but other data|lost:|WAIT counted", operation="fail_over", first_seed=18)
 def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
     genuine = History.continues
     patch.setattr(
@@ -322,7 +322,7 @@ def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
 # Durable mode
 
 
-@bug("lost:|silently discards", fault="isolation", cluster_durable_replicas=1)
+@bug("lost:|silently discards", fault="isolation", cluster_durable_replicas=1, first_seed=31)
 def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
     patch.setattr(HeldReplies, "hold", _do_nothing)
 
@@ -346,6 +346,7 @@ def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
     fault="isolation",
     cluster_durable_replicas=1,
     at_least_once_pops=False,
+    first_seed=61,
 )
 def drop_clients_while_a_replica_is_away(patch: MonkeyPatch) -> None:
     genuine = DurableMode._update_gates
@@ -416,7 +417,9 @@ def distrust_an_aof_after_a_kill(patch: MonkeyPatch) -> None:
     patch.setattr(BootNote, "load", _do_nothing)
 
 
-@durable_crash_bug(needs=lambda options: max(options.replicas) == 3 and _skips_fsyncs(options))
+@durable_crash_bug(
+    needs=lambda options: max(options.replicas) == 3 and _skips_fsyncs(options), first_seed=107
+)
 def wait_for_a_node_that_is_no_member(patch: MonkeyPatch) -> None:
     patch.setattr(shard_nodes, "_is_retired", lambda view, state, node: False)
 
@@ -453,7 +456,7 @@ def guess_the_shard_from_the_keys(patch: MonkeyPatch) -> None:
 small_cluster_bug = partial(bug, cluster_replicas_vote=True)
 
 
-@small_cluster_bug("still serves", fault="isolation")
+@small_cluster_bug("still serves", fault="isolation", first_seed=37)
 def serve_in_a_minority_of_all_nodes(patch: MonkeyPatch) -> None:
     patch.setattr(cluster_state, "_reaches_majority", lambda view, lost: True)
 

@@ -160,7 +160,8 @@ def find_bug(settings: Settings) -> str:
     """
     bug = settings.planted
     settings = replace(settings, story=bug.story or settings.story)
-    for seed in range(MAX_SEEDS):
+    other_seeds = [seed for seed in range(MAX_SEEDS) if seed != bug.first_seed]
+    for seed in (bug.first_seed, *other_seeds):
         if bug.trial or bug.is_likely_with(settings.options(seed)):
             problem = settings.run(seed).problem
             if re.search(bug.violation, problem.partition("# ")[2]):

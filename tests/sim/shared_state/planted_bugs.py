@@ -15,7 +15,7 @@ from tests.sim.bugs import bug
 from tests.sim.shared_state.trial import NewVoters
 
 
-@bug("revived", feature="shared", fault="kill")
+@bug("revived", feature="shared", fault="kill", first_seed=2)
 def drop_deletion_entries(patch: MonkeyPatch) -> None:
     """A node applies a deletion and passes it on, but leaves it out of its file and its full answers."""
     encode = EntryTable.encode
@@ -27,19 +27,19 @@ def drop_deletion_entries(patch: MonkeyPatch) -> None:
     patch.setattr(EntryTable, "encode", encode_present)
 
 
-@bug("revived", feature="shared small", fault="kill")
+@bug("revived", feature="shared small", fault="kill", first_seed=1)
 def serve_before_catching_up(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_heard_majority", lambda peers: True)
     patch.setattr(Peers, "awaits_stragglers", lambda peers, version: False)
 
 
-@bug("undone|revived", feature="shared small", fault="isolation")
+@bug("undone|revived", feature="shared small", fault="isolation", first_seed=1)
 def change_in_a_minority(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_majority_saved", lambda peers, version: True)
     patch.setattr(Peers, "have_groups_saved", lambda peers, groups, version: True)
 
 
-@bug("undone|revived", feature="shared small", story="missed_changes")
+@bug("undone|revived", feature="shared small", story="missed_changes", first_seed=2)
 def skip_the_first_round(patch: MonkeyPatch) -> None:
     run = SharedState._round
     patch.setattr(SharedState, "_round", lambda *args, **_: iter(()) if args[-1] == UNCHANGED else run(*args))
