@@ -177,7 +177,7 @@ class KeysInFlight:
         if should_delete and not held:
             error = error or FAILOVER_ERROR
         elif should_delete:
-            if request.moves_slot:
+            if not database.index:  # also in a closed slot, or a moved key would become a tombstone
                 self._doubt_log.settle(restored)
             self._delete(database, restored)
         entry = request.session.last_entry

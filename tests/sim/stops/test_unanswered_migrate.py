@@ -247,3 +247,13 @@ def test_a_key_that_an_older_primary_has_moved_does_not_become_a_tombstone(monke
     move.fail_over(0)
     move.finish_like_redis_cli()
     assert move.pop() == "job"
+
+
+def test_a_key_that_moves_while_its_slot_is_closed_does_not_become_a_tombstone():
+    move = Move()
+    move.time_out()
+    move.ask(move.source, *SETSLOT, "STABLE")
+    assert move.migrate(JOBS) == "OK"
+    move.open_slot()
+    move.finish_like_redis_cli()
+    assert move.pop() == "job"
