@@ -123,10 +123,13 @@ class DoubtLog:
 
     def _change(self, argument: bytes) -> None:
         try:
-            self._keys.author, keys = parse_keys(argument.partition(b"=")[2])
+            author, keys = parse_keys(argument.partition(b"=")[2])
         except ValueError:
             self._context.log(Level.WARNING, "Ignoring a malformed list of keys in doubt.")
             return
+        if author != self._keys.author:  # a new primary's first record has all that it knows
+            self._keys.by_slot.clear()
+            self._keys.author = author
         if argument.startswith(IN_DOUBT):
             self._keys.add(keys)
         else:

@@ -257,3 +257,17 @@ def test_a_key_that_moves_while_its_slot_is_closed_does_not_become_a_tombstone()
     move.open_slot()
     move.finish_like_redis_cli()
     assert move.pop() == "job"
+
+
+def test_an_upgraded_primary_does_not_confirm_a_doubt_that_it_never_had(monkeypatch):
+    move = Move()
+    move.time_out()
+    with monkeypatch.context() as older:
+        older.setattr(DoubtLog, "_write", lambda *arguments: None)
+        move.fail_over(0)
+        assert move.migrate(JOBS) == "OK"
+    move.source.server.doubt_log.load({})  # from the older release's files
+    move.time_out(OTHER)
+    move.fail_over(0)
+    move.finish_like_redis_cli()
+    assert move.pop() == "job"
