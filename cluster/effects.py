@@ -62,6 +62,9 @@ class PersistConfig:
 class BecomePrimary:
     """Stop replicating and become a primary, keeping the dataset."""
 
+    has_all_writes: bool = False
+    """Whether this node is known to have reached the former primary's final offset."""
+
 
 @dataclass(frozen=True, slots=True)
 class FollowPrimary:

@@ -388,6 +388,15 @@ def take_over(context: FailoverContext, primary: Node) -> None:
     replace_primary(context, primary)
 
 
+def _has_final_offset(context: Context, primary: Node) -> bool:
+    """Whether we have all that our primary wrote before its pause or its clean stop."""
+    if context.manual.can_start:
+        return context.manual.primary_offset == context.offset
+    if context.view.has_left_early:
+        return True  # the voters have compared the offsets
+    return primary.final_offset == context.reported_offset
+
+
 def replace_primary(context: FailoverContext, primary: Node) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch.
 
@@ -404,7 +413,7 @@ def replace_primary(context: FailoverContext, primary: Node) -> None:
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
-    own_role.become_primary(context)
+    own_role.become_primary(context, has_all_writes=_has_final_offset(context, primary))
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
     pings.broadcast_pong(context)

@@ -63,6 +63,8 @@ def join_cluster(
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)
     server.cluster.on_durable_mode_changed = partial(_apply_durable_mode, server)
+    if machine.view.myself.is_primary and not (server.replication.is_restart_clean or machine.is_durable):
+        server.doubt_log.take_over(None)
     return server.cluster
 
 

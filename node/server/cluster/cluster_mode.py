@@ -195,8 +195,8 @@ class ClusterMode:
         self.take_layout_step: Callable[[ExportSlots | LeaveCluster], None] = lambda effect: None
         self.topology_watchers: list[Callable[[], None]] = []
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
-        self.on_promotion: Callable[[str], None] = lambda predecessor: None
-        """Called with the ID of the primary that this node has just replaced."""
+        self.on_promotion: Callable[[str | None], None] = lambda predecessor: None
+        """Called with the ID of the primary that this node has replaced, or None if it may lack writes."""
         context.cluster = self.machine
         self.update_gates()
 
@@ -411,8 +411,8 @@ class ClusterMode:
                 self.relay(effect)
             case TopologyChanged() | ClusterStateChanged():
                 self._follow_topology()
-            case BecomePrimary():
-                self._become_primary()
+            case BecomePrimary(has_all_writes):
+                self._become_primary(has_all_writes)
             case FollowPrimary(node, host, port):
                 self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
@@ -439,12 +439,11 @@ class ClusterMode:
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
-    def _become_primary(self) -> None:
-        predecessor = self._primary_id
+    def _become_primary(self, has_all_writes: bool) -> None:
+        predecessor = self._primary_id if has_all_writes or self.machine.is_durable else None
         self._primary_id = None
         self._replication.become_primary()
-        if predecessor is not None:
-            self.on_promotion(predecessor)
+        self.on_promotion(predecessor)
 
     def _pause_writes(self, until_ms: int) -> None:
         """Pause for a manual failover, as far as the running migrations allow. Each tick asks again."""

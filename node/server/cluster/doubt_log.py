@@ -87,11 +87,12 @@ class DoubtLog:
             if cluster.view.slot_owner[slot] is not myself:
                 self.settle(keys)
 
-    def take_over(self, predecessor: str) -> None:
+    def take_over(self, predecessor: str | None) -> None:
         """After a promotion, confirm the set under this node's ID, or drop it if it may be outdated.
 
         A predecessor that has never confirmed it runs another server or an older release. It may have moved
         these keys without settling them, and their tombstones would delete the only copies.
+        The same holds without a `predecessor`, after a crash: the record that settled them may be lost.
         """
         self._write(IN_DOUBT if self._keys.author == predecessor else SETTLED, self._keys.all())
 

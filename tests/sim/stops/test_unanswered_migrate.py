@@ -3,7 +3,9 @@
 import pytest
 
 from shoal.node.server.cluster.doubt_log import DoubtLog
+from tests.sim.nodes import gray_faults
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
 
 JOBS = f"{tag_of(0)}jobs"
@@ -271,3 +273,46 @@ def test_an_upgraded_primary_does_not_confirm_a_doubt_that_it_never_had(monkeypa
     move.fail_over(0)
     move.finish_like_redis_cli()
     assert move.pop() == "job"
+
+
+def recreate_on_target(move):
+    assert move.migrate(JOBS) == "NOKEY"
+    assert move.follow_redirect("RPUSH", JOBS, "next") == 1
+
+
+def test_a_failover_after_a_crash_brings_back_no_tombstone(popped):
+    source = popped.source
+    replica = popped.replica(0)
+    popped.run(50)
+    gray_faults.break_link(source, replica, PORT)
+    recreate_on_target(popped)
+    source.kill()
+    popped.run_until(lambda: replica.server.is_primary, "the replica takes over")
+    popped.run(500)
+    assert popped.pop() == "next"
+
+
+def test_a_restart_after_a_crash_brings_back_no_tombstone(popped):
+    source = popped.source
+    popped.stop(popped.replica(0))
+    popped.ask(source, "SAVE")
+    recreate_on_target(popped)
+    source.kill()
+    source.start()
+    popped.run(5000)
+    assert popped.pop() == "next"
+
+
+@pytest.mark.parametrize("has_left_early", [False, True])
+def test_a_failover_after_a_clean_stop_keeps_the_tombstone(popped, has_left_early):
+    source = popped.source
+    replica = popped.replica(0)
+    popped.run(50)
+    if has_left_early:
+        popped.stop(replica)
+    popped.stop(source)
+    if has_left_early:
+        replica.start()
+    popped.run_until(lambda: replica.server.is_primary, "the replica takes over")
+    popped.run(500)
+    assert popped.pop() is None
