@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from string import ascii_letters, digits
+
 from hypothesis import strategies as st
 
 from shoal.cluster.bus.messages import (
@@ -22,6 +24,7 @@ from shoal.cluster.bus.messages import (
     Publish,
     Update,
 )
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from tests.cluster.bitmaps import slots_to_bitmap
 
 u16 = st.integers(0, 0xFFFF)
@@ -31,7 +34,7 @@ node_ids = st.text("0123456789abcdef", min_size=40, max_size=40)
 addresses = st.sampled_from(
     ["", "127.0.0.1", "10.0.0.255", "::1", "2001:db8::8:800:200c:417a", "redis-3.example"]
 )
-hostnames = st.none() | st.from_regex(r"[A-Za-z0-9._-]{1,255}", fullmatch=True)
+hostnames = st.none() | st.text(f"{ascii_letters}{digits}._-", min_size=1, max_size=255)
 bitmaps = st.sets(st.integers(0, 16383), max_size=40).map(slots_to_bitmap)
 node_flags = st.integers(0, int(~NodeFlag(0))).map(NodeFlag)
 message_flags = st.integers(0, 7).map(MessageFlag)
@@ -69,6 +72,8 @@ extensions = st.builds(
     human_name=hostnames,
     shard_id=st.none() | node_ids,
     forgotten=st.lists(st.builds(ForgottenNode, node_ids, epochs), max_size=3).map(tuple),
+    zone=st.none(),
+    client_address=st.just(NO_CLIENT_ADDRESS),
 )
 pings = st.builds(
     Ping,
