@@ -17,6 +17,8 @@ from shoal.node.server.replication.provenance import provenance_fields
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
+PUBLISHED_HANDOFFS_FIELD = b"shoal-published-handoffs"
+
 
 def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
     """Return the fields of every RDB header."""
@@ -41,9 +43,18 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
             view = context.cluster.view
             if open_slots := open_slot_encoding.field(view.migrating, view.importing):
                 fields[open_slot_encoding.FIELD] = open_slots
-    if context.cluster is not None and (handoffs := context.cluster.view.handoffs):
-        fields[HANDOFFS_FIELD] = format_handoffs(handoffs.values()).encode()
+    if context.cluster is not None:
+        handoffs = format_handoffs(context.cluster.view.handoffs.values()).encode()
+        if handoffs:
+            fields[HANDOFFS_FIELD] = handoffs
+        if handoffs != context.published_handoffs:  # a paused stream has not carried the last change
+            fields[PUBLISHED_HANDOFFS_FIELD] = context.published_handoffs
     return fields
+
+
+def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
+    """Return the records of slot migrations that a replica has at the snapshot's offset."""
+    return fields.get(PUBLISHED_HANDOFFS_FIELD, fields.get(HANDOFFS_FIELD, b""))
 
 
 def parse_position(fields: Mapping[bytes, bytes]) -> tuple[str, int, int] | None:

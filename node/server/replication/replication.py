@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD
 from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
@@ -20,7 +19,7 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
-from shoal.node.server.replication.auxiliary_fields import parse_position
+from shoal.node.server.replication.auxiliary_fields import parse_position, parse_published_handoffs
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
@@ -201,7 +200,7 @@ class Replication:
             return
         self.history.adopt(replid, offset)
         self._loaded_offset = offset
-        self.loaded_handoffs = auxiliary.get(HANDOFFS_FIELD, b"")
+        self.loaded_handoffs = parse_published_handoffs(auxiliary)
         self.loaded_open_slots = auxiliary.get(open_slot_encoding.FIELD, b"")
         if is_replica:
             self._loaded_database = database

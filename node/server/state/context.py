@@ -70,6 +70,8 @@ class ServerContext:
         """How often a full sync has replaced the dataset."""
         self.pops = RememberedPops()
         self.keys_in_doubt = KeysInDoubt()
+        self.published_handoffs = b""
+        """The records of slot migrations that a replica has at the current offset. The journal sets this."""
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(gates, config, self.keyspace)
         self.statistics = Statistics()

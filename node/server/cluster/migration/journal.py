@@ -53,7 +53,7 @@ class Journal:
         self._aof = aof
         self.view = cluster.view
         self.handoffs = cluster.view.handoffs
-        self._published = published
+        self._context.published_handoffs = published
         self._position = Position()
         """Where the stream was after the last change of the handoffs."""
         self.on_primary_finished: Callable[[], None] = lambda: None
@@ -86,9 +86,9 @@ class Journal:
         """On a primary, send the handoffs to the replicas if they have changed."""
         text = self._text
         stream = self._stream
-        if text == self._published or stream.is_frozen:
+        if text == self._context.published_handoffs or stream.is_frozen:
             return
-        self._published = text
+        self._context.published_handoffs = text
         if stream.is_recording:
             self._propagation.flush()
             stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
@@ -118,7 +118,7 @@ class Journal:
         except ValueError as problem:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
-        self._published = text
+        self._context.published_handoffs = text
         if not self.is_published and self.view.myself.is_replica:
             if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
@@ -129,7 +129,7 @@ class Journal:
 
     @property
     def is_published(self) -> bool:
-        return self._text == self._published
+        return self._text == self._context.published_handoffs
 
     @property
     def _text(self) -> bytes:
