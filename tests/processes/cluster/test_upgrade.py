@@ -143,6 +143,33 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
             assert client.mget_nonatomic(list(values)) == list(values.values())
 
 
+def test_a_default_cluster_of_0_5_is_upgraded_under_writes_without_a_forced_command(tmp_path):
+    released = install("048b64a0", tmp_path)
+    directives = ("--cluster-enabled", "yes", "--save", "3600 1", "--repl-diskless-sync-delay", "0")
+    nodes = [Node(tmp_path / str(number), directives=directives, command=released) for number in range(6)]
+
+    def upgrade(node: Node) -> None:
+        wait_until(lambda: node.info()["role"] == "slave" and is_formed(nodes), "it is a replica")
+        restart(node, SHOAL)
+        wait_until(lambda: is_formed(nodes), "it has synced")
+        count = len(acknowledged)
+        wait_until(lambda: len(acknowledged) > count + 20, "the writes go on")
+
+    with ExitStack() as stack:
+        for node in nodes:
+            stack.callback(node.kill)
+            node.start()
+        form_cluster(nodes, 3)
+        with writing(nodes) as acknowledged:
+            for replica in nodes[3:]:
+                upgrade(replica)
+            for primary, replica in zip(nodes[:3], nodes[3:], strict=True):
+                replica.ask("CLUSTER", "FAILOVER")
+                upgrade(primary)
+        with connect(nodes) as client:
+            assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+
+
 def test_the_record_is_compacted_after_an_upgrade_from_0_4_which_still_reads_it(tmp_path, released):
     def record_of(node: Node) -> FencingTable:
         words = (node.directory / "nodes.conf").read_text().split()
