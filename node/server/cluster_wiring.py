@@ -95,6 +95,7 @@ def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
         server.rdb,
         server.eviction,
         server.pop_log,
+        server.doubt_log,
     )
     server.replication.on_acknowledged = server.slot_migrations.wake
     links = server.slot_migrations.links

@@ -54,7 +54,13 @@ class _Control(Enum):
     AUTH = auto()
     SELECT = auto()
     COMMAND_INFO = auto()
+    MYID = auto()
     ASKING = auto()
+    DOUBTS = auto()
+
+
+_OPTIONAL = (_Control.ASKING, _Control.DOUBTS)
+"""These may fail. A target without cluster mode needs no ASKING, and other servers track no doubts."""
 
 
 class _Batch(NamedTuple):
@@ -124,7 +130,7 @@ class Exchange:
         self._failed_to_send = False
         self._has_sent_keys = False
         self._setup_failed = False
-        """Whether AUTH or SELECT failed. Keys stored after that may be in the wrong database."""
+        """Whether AUTH, SELECT or CLUSTER MYID failed. Keys stored since may be in the wrong database."""
         self.is_retry = False
         """Whether an earlier connection broke, so that the target may have keys it did not confirm."""
         self._maybe_stored: set[bytes] = set(request.names) if request.is_repeat else set()
@@ -171,9 +177,11 @@ class Exchange:
             commands.append(self._encode_control(_Control.AUTH, b"AUTH", *request.credentials))
         if link.database != request.database:
             commands.append(self._encode_control(_Control.SELECT, b"SELECT", b"%d" % request.database))
+        if request.required_id:
+            commands.append(self._encode_control(_Control.MYID, b"CLUSTER", b"MYID"))
         if self.is_cluster and link.has_restore_keys is None:
             commands.append(self._encode_control(_Control.COMMAND_INFO, b"COMMAND", b"INFO", RESTORE_KEYS))
-        else:
+        elif not request.required_id:
             commands += self._encode_unconfirmed()
         self._send(commands)
 
@@ -219,9 +227,11 @@ class Exchange:
         assert self.link is not None
         self._has_sent_keys, done, request = True, set(self.restored), self.request
         keys = [moving for moving in request.keys if moving.key not in done]
-        commands = list(
-            self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys)
-        )
+        commands = []
+        if request.doubts and self.link.has_restore_keys:
+            self._awaited.append(_Control.DOUBTS)
+            commands.append(request.doubts)
+        commands += self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys)
         return commands + [self._encode_deletion(key) for key in request.tombstones if key not in done]
 
     @property
@@ -302,23 +312,34 @@ class Exchange:
         is_error = isinstance(reply, hiredis.ReplyError)
         if sent is _Control.COMMAND_INFO:
             self.link.has_restore_keys = isinstance(reply, list) and reply != [None]
+        elif sent is _Control.MYID:
+            self._check_identity(reply)
         elif isinstance(sent, _ValueCheck):
             self._compare(sent, reply)
         elif isinstance(sent, _Batch) and is_error:
             self._handle_refusal(sent, str(reply))
+        elif isinstance(sent, _Batch) and self._setup_failed:
+            self._maybe_stored.update(moving.key for moving in sent.keys)
         elif isinstance(sent, _Batch):
-            if not self._setup_failed:
-                self.restored += [moving.key for moving in sent.keys]
+            self.restored += [moving.key for moving in sent.keys]
         elif isinstance(sent, _Deletion) and is_error:
             self._error = self._error or str(reply)
         elif isinstance(sent, _Deletion):
             if not self._setup_failed:
                 self.restored.append(sent.key)
-        elif is_error and sent is not _Control.ASKING:  # a target without cluster mode needs none
+        elif is_error and sent not in _OPTIONAL:
             self._error = self._error or str(reply)
             self._setup_failed = True
         elif sent is _Control.SELECT:
             self.link.database = self.request.database
+
+    def _check_identity(self, reply: object) -> None:
+        """End the exchange unless the reply to CLUSTER MYID is the required ID."""
+        required = self.request.required_id
+        if reply != required.encode():
+            reason = f"CLUSTER MYID did not return {required}, to which these keys must move"
+            self._error = self._error or reason
+            self._setup_failed = True
 
     def _handle_refusal(self, batch: _Batch, refusal: str) -> None:
         assert self.link is not None

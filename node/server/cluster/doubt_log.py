@@ -8,6 +8,9 @@ even if it does not exist. A deleted one is a *tombstone*. While its slot is mig
 and moved like a key, and moving it deletes the target's copy. No write waits for the target.
 Why it ends: every tool migrates what CLUSTER GETKEYSINSLOT lists until nothing is left.
 
+If the move is aborted and the slot goes to a third shard, the old copy stays where it is. The new owner then
+inherits the doubt.
+
 Each change is an argument of REPLCONF GETACK in the replication stream and the AOF, and a snapshot has the
 whole set in an auxiliary field. Other servers ignore both.
 """
@@ -15,17 +18,25 @@ whole set in an auxiliary field. Other servers ignore both.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
+from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.keys_in_doubt import FIELD, format_keys, parse_keys
+from shoal.node.server.state.keys_in_doubt import FIELD, Doubts, format_keys, parse_keys
 from shoal.node.server.writes.propagation import Propagation
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.node import Node
+    from shoal.cluster.state.view import ClusterView
 
 IN_DOUBT = b"in-doubt="
 SETTLED = b"settled="
 PREFIXES = (IN_DOUBT, SETTLED)
+INHERIT = (b"CLUSTER", b"SYNCSLOTS", b"CAPA", b"IN-DOUBT")
+"""The command that passes doubts to a migration's target. An older release ignores or refuses it."""
 
 
 def tombstones(context: ServerContext, slot: int) -> list[bytes]:
@@ -46,6 +57,29 @@ def may_be_outdated(context: ServerContext, slot: int, arriving: Iterable[bytes]
     return view.slot_owner[slot] is view.myself and not keys.keys().isdisjoint(arriving)
 
 
+def doubts_for(target: Node, context: ServerContext, keys: Iterable[bytes]) -> bytes:
+    """Encode the command by which `target` inherits the doubts about these keys, if it needs any.
+
+    The move itself replaces a copy in the target's shard, and a shard that has left the cluster has none.
+    """
+    in_doubt = context.keys_in_doubt
+    if not in_doubt.by_slot or context.cluster is None:
+        return b""
+    view = context.cluster.view
+    third_shards = {node.shard_id for node in view.others()} - {target.shard_id}
+    doubts = {}
+    for key in keys:
+        if key in in_doubt and (shards := in_doubt.by_slot[key_slot(key)][key] & third_shards):
+            doubts[key] = shards
+    return encode_command((*INHERIT, format_keys(view.myself.id, doubts))) if doubts else b""
+
+
+def _owns_or_imports(view: ClusterView, slot: int) -> bool:
+    if view.slot_owner[slot] is view.myself or slot in view.importing:
+        return True
+    return any(not handoff.is_export and handoff.slots >> slot & 1 for handoff in view.handoffs.values())
+
+
 def _command(argument: bytes) -> tuple[bytes, ...]:
     return b"REPLCONF", b"GETACK", argument
 
@@ -61,9 +95,15 @@ class DoubtLog:
 
     # --- on a primary ------------------------------------------------------------------------------
 
-    def add(self, keys: Sequence[bytes]) -> None:
+    def add(self, keys: Sequence[bytes], target: Node) -> None:
         """Record that the target may have these keys."""
-        self._write(IN_DOUBT, keys)
+        self._write(IN_DOUBT, dict.fromkeys(keys, frozenset({target.shard_id})))
+
+    def inherit(self, text: bytes) -> None:
+        """Adopt the doubts of a migration's source. Raises ValueError if the text is malformed."""
+        _, doubts = parse_keys(text)
+        if self._context.gates.is_primary:
+            self._write(IN_DOUBT, doubts)
 
     def settle(self, keys: Iterable[bytes]) -> None:
         """End the doubt about these keys.
@@ -72,7 +112,7 @@ class DoubtLog:
         between, a key that has moved would otherwise become a tombstone.
         """
         if self._keys.by_slot:
-            self._write(SETTLED, [key for key in keys if key in self._keys])
+            self._write(SETTLED, {key: frozenset() for key in keys if key in self._keys})
 
     def forget_lost_slots(self) -> None:
         """Settle the keys of slots that have left in another way, for example atomically."""
@@ -84,7 +124,7 @@ class DoubtLog:
         if not (myself.is_primary and gates.is_primary) or gates.pause.until_ms or gates.loading:
             return
         for slot, keys in list(self._keys.by_slot.items()):
-            if cluster.view.slot_owner[slot] is not myself:
+            if not _owns_or_imports(cluster.view, slot):
                 self.settle(keys)
 
     def take_over(self, predecessor: str | None) -> None:
@@ -96,9 +136,9 @@ class DoubtLog:
         """
         self._write(IN_DOUBT if self._keys.author == predecessor else SETTLED, self._keys.all())
 
-    def _write(self, prefix: bytes, keys: Sequence[bytes]) -> None:
-        if keys and self._context.cluster is not None:
-            argument = prefix + format_keys(self._context.cluster.view.myself.id, keys)
+    def _write(self, prefix: bytes, doubts: Doubts) -> None:
+        if doubts and self._context.cluster is not None:
+            argument = prefix + format_keys(self._context.cluster.view.myself.id, doubts)
             self.apply(argument)
             self._propagation.send_to_replicas([_command(argument)])
 

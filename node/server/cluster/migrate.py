@@ -46,8 +46,17 @@ NO_KEY = Status(b"NOKEY")
 def migration_target(context: ServerContext, slot: int, host: str, port: int) -> Node | None:
     """The node at this address, if the slot is migrating to it."""
     towards = context.cluster.view.migrating.get(slot) if context.cluster is not None else None
-    is_there = towards is not None and host == towards.ip and port in (towards.tcp_port, towards.tls_port)
-    return towards if is_there else None
+    return towards if towards is not None and _has_peer_address(towards, host, port) else None
+
+
+def is_member_address(context: ServerContext, host: str, port: int) -> bool:
+    """Whether this node knows another member of its cluster by this address."""
+    members = [] if context.cluster is None else context.cluster.view.others()
+    return any(_has_peer_address(node, host, port) for node in members)
+
+
+def _has_peer_address(node: Node, host: str, port: int) -> bool:
+    return host == node.ip and port in (node.tcp_port, node.tls_port)
 
 
 def peer_address_for(context: ServerContext, slot: int, host: str, port: int) -> tuple[str, int]:
@@ -160,8 +169,8 @@ class KeysInFlight:
 
     def doubt(self, request: MigrateKeys, unanswered: Sequence[bytes]) -> None:
         """Record keys that the target may have stored without confirming them. Call this before `finish`."""
-        if request.moves_slot and self.is_held(request):
-            self._doubt_log.add(unanswered)
+        if request.slot_target is not None and self.is_held(request):
+            self._doubt_log.add(unanswered, request.slot_target)
 
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
         """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.persistence.restore_keys_payload import MovingKey
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply
-from shoal.node.server.cluster.migrate import NO_KEY, migration_target, peer_address_for
+from shoal.node.server.cluster.doubt_log import doubts_for
+from shoal.node.server.cluster.migrate import NO_KEY, is_member_address, migration_target, peer_address_for
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.effects import MigrateKeys
+
+if TYPE_CHECKING:
+    from shoal.cluster.state.node import Node
 
 DEFAULT_TIMEOUT_MS = 1000
 _USE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE
@@ -114,8 +119,8 @@ def migrate(
         if session.is_clustered and not session.server.gates.serves_any_slot  # all keys are in one slot
         else [(key, value) for key in keys if (value := database.peek(key)) is not None]
     )
-    moves_slot = not (copy or database.index or target_database) and _is_migrating(session, slot)
-    tombstones = _tombstones_among(session, keys) if moves_slot else ()
+    slot_target = None if copy or database.index or target_database else _slot_target(session, slot)
+    tombstones = () if slot_target is None else _tombstones_among(session, keys)
     if not (existing or tombstones):
         return NO_KEY
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
@@ -132,17 +137,22 @@ def migrate(
         replace=replace,
         credentials=credentials,
         towards=towards,
-        moves_slot=moves_slot,
+        slot_target=slot_target,
+        doubts=b"" if slot_target is None else doubts_for(slot_target, session.server.context, keys),
         tombstones=tombstones,
     )
+    if slot_target and tombstones and not is_member_address(session.server.context, target_host, target_port):
+        # A wrong member would answer MOVED, but a server outside the cluster would delete its own keys.
+        request.required_id = slot_target.id
     session.server.blocked.block(session, Blocked(BlockReason.RUNTIME))
     session.server.keys_in_flight.begin(request)
     return NO_REPLY
 
 
-def _is_migrating(session: ServerSession, slot: int) -> bool:
+def _slot_target(session: ServerSession, slot: int) -> Node | None:
+    """Return the node to which the slot is migrating, if any."""
     cluster = session.server.context.cluster
-    return cluster is not None and slot in cluster.view.migrating
+    return None if cluster is None else cluster.view.migrating.get(slot)
 
 
 def _tombstones_among(session: ServerSession, keys: Sequence[bytes]) -> tuple[bytes, ...]:

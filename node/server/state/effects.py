@@ -220,8 +220,12 @@ class MigrateKeys:
     """The node at this address, if the keys' slot is migrating to it."""
     is_repeat: bool = False
     """Whether that node has replaced an earlier target, from which it may have the keys."""
-    moves_slot: bool = False
-    """Whether the keys leave with their slot, so that clients will be redirected for them."""
+    slot_target: Node | None = None
+    """The node to which clients will be redirected for the keys, if these leave with their slot."""
+    required_id: str = ""
+    """If set, nothing is sent unless the server at this address has this node ID."""
+    doubts: bytes = b""
+    """The encoded command by which the target inherits the doubts about these keys, if there are any."""
     tombstones: tuple[bytes, ...] = ()
     """Further keys, which no longer exist here and are to be deleted on the target."""
 

@@ -138,7 +138,9 @@ class Node:
 
     def load_export(self, data: bytes) -> None:
         server = self.server
-        loader = SlotLoader(server.context, server.table, server.replay, server.propagation, ALL_SLOTS)
+        loader = SlotLoader(
+            server.context, server.table, server.replay, server.propagation, server.doubt_log, ALL_SLOTS
+        )
         for argv in _commands_in(data):
             if argv[:3] == [b"CLUSTER", b"SYNCSLOTS", protocol.RDB]:
                 loader.load(argv[3])

@@ -91,11 +91,19 @@ class Move(Cluster):
             self.ask(node, *SETSLOT, "NODE", self.target.id)
         self.settle()
 
-    def fix(self):
-        status, report = run_tool(self, "fix", "--yes")
+    def fix(self, *options):
+        status, report = run_tool(self, "fix", "--yes", *options)
         assert status == 0, report
         self.settle()
         return report
+
+    def reshard(self, target, *options):
+        """Move slot 0, which is the lowest of its owner."""
+        ends = ("--from", self.owner_of(0).id, "--to", target.id)
+        status, report = run_tool(self, "reshard", *ends, "--slots", "1", "--yes", *options)
+        assert status == 0, report
+        self.settle()
+        assert self.owner_of(0) is target
 
     def assert_job_is_gone(self):
         assert self.pop() is None
@@ -237,6 +245,42 @@ def test_fix_sets_the_copy_aside_after_an_aborted_move(popped):
     popped.run_until(lambda: popped.owner_of(0) is popped.target, "the slot moves")
     popped.settle()
     assert not any(node.server.context.keys_in_doubt.all() for node in popped.nodes)
+
+
+@pytest.mark.parametrize("options", [(), ("--key-by-key",)], ids=["atomic", "key by key"])
+@pytest.mark.parametrize("is_popped_first", [True, False], ids=["tombstone", "key"])
+def test_a_third_shard_inherits_the_doubt_of_an_aborted_move(options, is_popped_first):
+    move = Move()
+    third = move.primary(2)
+    move.time_out()
+    move.abort()
+    if is_popped_first:
+        assert move.pop() == "job"
+    move.reshard(third, *options)
+    move.stop(third)
+    third.start()
+    move.settle()
+    if not is_popped_first:
+        assert move.pop() == "job"
+    move.fix("--search-multiple-owners")
+    move.assert_job_is_gone()
+
+
+def test_an_inherited_doubt_ends_when_the_slot_reaches_the_old_copy(popped):
+    popped.abort()
+    popped.reshard(popped.primary(2))
+    popped.fail_over(1)
+    popped.reshard(popped.target, "--key-by-key")
+    popped.assert_job_is_gone()
+    assert not any(node.server.context.keys_in_doubt.all() for node in popped.nodes)
+
+
+def test_a_key_that_is_stored_despite_a_failed_login_is_in_doubt():
+    move = Move()
+    assert move.migrate(OTHER) == "OK"  # on this cached connection, keys do not wait for the login
+    assert "WRONGPASS" in move.migrate(JOBS, options=["AUTH2", "nobody", "wrong"])
+    assert has(move.target, JOBS)
+    assert [move.pop(), move.pop()] == ["job", None]
 
 
 def test_a_key_that_an_older_primary_has_moved_does_not_become_a_tombstone(monkeypatch):

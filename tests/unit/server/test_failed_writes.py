@@ -30,7 +30,9 @@ def test_a_write_that_fails_for_a_blocked_client_stops_the_node():
 def test_an_imported_write_stops_the_node_if_it_fails_but_not_if_it_is_refused(monkeypatch):
     server = World().server
     slots = 1 << key_slot(b"list")
-    loader = SlotLoader(server.context, server.table, server.replay, server.propagation, slots)
+    loader = SlotLoader(
+        server.context, server.table, server.replay, server.propagation, server.doubt_log, slots
+    )
     loader.apply([b"RPUSH", b"list", b"a"])
     with pytest.raises(MigrationError, match="WRONGTYPE"):
         loader.apply([b"SADD", b"list", b"a"])

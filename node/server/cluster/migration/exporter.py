@@ -15,6 +15,7 @@ from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.lists import ListValue
 from shoal.node.dataset.types.module_values import OWN_DATA
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.cluster.doubt_log import doubts_for
 from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
@@ -130,6 +131,7 @@ class Exporter(Transfer):
         job.total_bytes += sum(database.store.data_bytes for database in self._whole_databases)
         if self._target_is_shoal:
             self._send(protocol.CAPA, protocol.SIZE, b"%d" % job.total_bytes)
+            self._send_doubts(link)
         with closing(SlotSnapshot(context.keyspace, job.slots, as_rdb=self._target_is_shoal)) as snapshot:
             self._snapshot = snapshot
             job.total_keys = snapshot.total_keys
@@ -140,6 +142,12 @@ class Exporter(Transfer):
         self._snapshot = None
         self._limit.succeeded()
         self._send(protocol.SNAPSHOT_EOF)
+
+    def _send_doubts(self, link: PeerLink) -> None:
+        """Pass on the keys in doubt that an aborted key-by-key move has left in these slots."""
+        for slot, keys in self._context.keys_in_doubt.by_slot.items():
+            if self.job.slots >> slot & 1:
+                link.send(doubts_for(self._peer, self._context, keys))
 
     def _send_slice(self, link: PeerLink, snapshot: SlotSnapshot) -> Steps:
         """Send keys for one turn. In a large value, active clients then get as much time as that took."""

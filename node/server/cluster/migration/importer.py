@@ -14,6 +14,7 @@ from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.parser import Arguments
+from shoal.node.server.cluster.doubt_log import INHERIT
 from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
@@ -186,6 +187,8 @@ class Importer(Transfer):
         elif kind == protocol.CAPA and len(argv) == 5 and argv[3].upper() == protocol.SIZE:
             self.job.total_bytes = max(parse_integer(argv[4]) or 0, 0)
             self._check_fits()
+        elif tuple(argv[:-1]) == INHERIT:
+            self._loader.inherit_doubts(argv[-1])
         elif kind not in (protocol.ACK, protocol.CAPA):
             self._messages.append([kind, *argv[3:]])
             self._context.effects.append(AdvancePeerTasks())

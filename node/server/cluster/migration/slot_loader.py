@@ -22,6 +22,7 @@ from shoal.node.persistence.rdb_reader import EntryBatch, RdbEntry
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.resp.writer import encode_commands
+from shoal.node.server.cluster.doubt_log import DoubtLog
 from shoal.node.server.cluster.migration.job import MigrationError
 from shoal.node.server.replay import Replay
 from shoal.node.server.state.command_entry import CommandEntry
@@ -42,6 +43,7 @@ class SlotLoader:
         table: CommandTable,
         replay: Replay,
         propagation: Propagation,
+        doubt_log: DoubtLog,
         slots: int,
     ) -> None:
         self._keyspace = context.keyspace
@@ -49,6 +51,7 @@ class SlotLoader:
         self._propagation = propagation
         self._context = context
         self._replay = replay
+        self._doubt_log = doubt_log
         self._slots = slots
         self.session = replay.new_session(0, "", lambda reply: None)
         self.session.is_replay = False  # these writes are not in the replication stream yet
@@ -70,6 +73,13 @@ class SlotLoader:
         for database in databases:
             self.databases.add(database.index)
             delete_own_data(database, self._propagation)
+
+    def inherit_doubts(self, text: bytes) -> None:
+        """Adopt the source's keys in doubt."""
+        try:
+            self._doubt_log.inherit(text)
+        except ValueError:
+            raise MigrationError("The list of keys in doubt is malformed") from None
 
     def load(self, part: bytes) -> int:
         """Load the next part of the snapshot, and return its number of keys."""

@@ -25,6 +25,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
 from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.cluster.doubt_log import DoubtLog
 from shoal.node.server.cluster.migration.completion import Completion
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.importer import Importer
@@ -70,6 +71,7 @@ class SlotMigrations:
         rdb: RdbState,
         eviction: Eviction,
         pop_log: PopLog,
+        doubt_log: DoubtLog,
     ) -> None:
         self._context = context
         self._cluster = cluster
@@ -83,7 +85,7 @@ class SlotMigrations:
         self.journal = journal
         self.links = PeerLinks(context)
         self._completion = Completion(context, journal, self._snapshots, self.links, propagation, pop_log)
-        self._new_loader = partial(SlotLoader, context, table, replay, propagation)
+        self._new_loader = partial(SlotLoader, context, table, replay, propagation, doubt_log)
         self.jobs: dict[str, Job] = {}
         """By name, oldest first."""
         self.running: dict[Job, Steps] = {}

@@ -14,6 +14,7 @@ from shoal.cluster.state.handoff_state import Handoff, Stage, format_handoffs
 from shoal.cluster.state.node import Node
 from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
+from shoal.node.server.cluster.doubt_log import INHERIT
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.cluster_mode.cluster_migration import (
@@ -41,6 +42,8 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
     match kind.upper():
         case protocol.ESTABLISH if not session.in_exec:
             return _establish(session, args)
+        case protocol.CAPA if len(args) == 2 and args[0] == INHERIT[-1] and not session.in_exec:
+            return _inherit_doubts(session, args[1])
         case protocol.EXPORT:
             target, name, slots = _parse_from_member(session, args)
             check_can_export(session, slots)
@@ -60,6 +63,19 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
                 protocol.reply_from(view.myself.id, protocol.REFUSED) if is_refused else protocol.PENDING
             )
     raise CommandError("ERR CLUSTER SYNCSLOTS should only be used by slot migration clients")
+
+
+def _inherit_doubts(session: ServerSession, text: bytes) -> Reply:
+    """Adopt the doubts that MIGRATE sends ahead of its keys. Like those, they wait during a pause."""
+    migrations = migrations_of(session)
+    if migrations.is_suspended:
+        migrations.retry_soon(session, [*INHERIT, text])
+        return NO_REPLY
+    try:
+        session.server.doubt_log.inherit(text)
+    except ValueError:
+        raise CommandError(SYNTAX_ERROR) from None
+    return OK
 
 
 def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
