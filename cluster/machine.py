@@ -403,7 +403,7 @@ class ClusterMachine:
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:
-            drained_shards.follow_grandparent(context)
+            drained_shards.follow_next_primary(context)
             election.advance(context)
         if context.durable_state is not None:
             terms.advance(context, context.durable_state)

@@ -282,6 +282,7 @@ def _receive_names(context: Context, sender: Node, message: Ping) -> None:
 
 def _receive_extensions(context: VotersContext, sender: Node, extensions: Extensions) -> None:
     """Apply the sender's shard ID, and forget the nodes that it has forgotten."""
+    is_first_id = sender.has_made_up_shard or not sender.shard_id
     # Redis before 7.2 has no shard ids. We assign a random one to a primary and its replicas, to distinguish
     # a failover from a slot that moved to another shard.
     if extensions.shard_id or not sender.shard_primary.shard_id:
@@ -290,8 +291,21 @@ def _receive_extensions(context: VotersContext, sender: Node, extensions: Extens
     if sender.shard_id != shard_id:
         sender.shard_id = shard_id
         context.persist()
-    adopt_shard_id(context)
+    if not has_primary_moved(context) or (is_first_id and sender is context.myself.primary):
+        adopt_shard_id(context)
     forgetting.receive(context, sender, extensions.forgotten)
+
+
+def has_primary_moved(context: Context) -> bool:
+    """Whether our primary now leads another shard, so that our dataset is no copy of its own.
+
+    Other servers may change a shard's ID while its data stays the same.
+    """
+    me = context.myself
+    primary = me.primary
+    if primary is None or primary.shard_id in ("", me.shard_id):
+        return False
+    return primary.owns_slots and primary.runs_shoal
 
 
 def adopt_shard_id(context: Context) -> None:

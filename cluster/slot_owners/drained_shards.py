@@ -85,11 +85,20 @@ def _merge(context: Context, drains: Iterable[Drain]) -> None:
 
 
 def _is_needed(context: Context, drain: Drain) -> bool:
-    """Whether a node may have an older copy. If the shard has slots again, that node will sync instead."""
-    members = [node for node in context.view.nodes.values() if node.shard_id == drain.shard_id]
-    if any(node.owns_slots and node.config_epoch > drain.config_epoch for node in members):
+    """Whether a node may have an older copy. If the shard has slots again, that node will sync instead.
+
+    That node itself keeps the record until then, because the owner of those slots may have changed shards.
+    """
+    if _may_have_older_copy(context, context.myself, drain):
+        return True
+    if _has_slots_again(context, drain):
         return False
-    return any(_may_have_older_copy(context, node, drain) for node in members)
+    return any(_may_have_older_copy(context, node, drain) for node in context.view.others())
+
+
+def _has_slots_again(context: Context, drain: Drain) -> bool:
+    members = (node for node in context.view.nodes.values() if node.shard_id == drain.shard_id)
+    return any(node.owns_slots and node.config_epoch > drain.config_epoch for node in members)
 
 
 def _may_have_older_copy(context: Context, node: Node, drain: Drain) -> bool:
@@ -98,9 +107,7 @@ def _may_have_older_copy(context: Context, node: Node, drain: Drain) -> bool:
     if node.is_primary:
         return node.config_epoch < drain.config_epoch
     if node.is_myself:
-        primary = node.shard_primary  # once it is a replica, it announces the epoch of its own primary
-        is_newer = primary.is_primary and primary.config_epoch > drain.config_epoch
-        return not (context.primary_link_up or is_newer)
+        return not context.primary_link_up
     return not (node.reports_sync and node.is_working)
 
 
@@ -143,23 +150,30 @@ def discard_if_outdated(context: SlotContext) -> None:
         own_role.follow_new_owner(context, heir)
 
 
-def follow_grandparent(context: SlotContext) -> None:
-    """Follow our primary's primary. If a drain has led there, the full sync deletes our keys, so prepare."""
-    leader = context.myself.shard_primary.primary
+def follow_next_primary(context: SlotContext) -> None:
+    """Follow our primary to where it has gone. After a drain, the full sync deletes our keys, so prepare."""
+    leader = own_role.next_primary(context)
     if leader is None:
         return
     has_left = not leader.is_in_shard_of(context.myself)
     drain = _missed_drain(context) if has_left and not context.dataset.is_empty() else None
     if drain is None or context.dataset.may_discard(drain):
-        own_role.follow_grandparent(context)
+        own_role.become_replica(context, leader)
     else:
         context.emit(PrepareDiscard(drain))
 
 
 def _missed_drain(context: Context) -> Drain | None:
     """Return the first drain of our shard that is newer than our copy."""
-    drains = (drain for drain in context.view.drains if _may_have_older_copy(context, context.myself, drain))
-    return min(drains, default=None)
+    me = context.myself
+    primary = me.shard_primary
+    is_leading = primary.is_primary and primary.is_in_shard_of(me)  # or its epoch is not our shard's
+    for drain in sorted(context.view.drains):
+        has_newer_primary = is_leading and primary.config_epoch > drain.config_epoch
+        is_obsolete = has_newer_primary or _has_slots_again(context, drain)
+        if _may_have_older_copy(context, me, drain) and not is_obsolete:
+            return drain
+    return None
 
 
 def _owner_of_our_keys(context: Context) -> Node | None:

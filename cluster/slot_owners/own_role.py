@@ -95,13 +95,17 @@ def follow_new_owner(context: SlotContext, primary: Node) -> None:
     become_replica(context, primary)
 
 
-def follow_grandparent(context: SlotContext) -> None:
-    """If our primary became a replica, follow its primary. A cluster has no chained replication."""
-    primary = context.myself.primary
-    if primary is None or not primary.is_replica or primary.primary is None:
-        return
-    if primary.primary.is_primary and not primary.primary.is_myself:
-        become_replica(context, primary.primary)
+def next_primary(context: Context) -> Node | None:
+    """Return the node to follow because our primary has changed its role or its shard, if it has.
+
+    A cluster has no chained replication, so a primary that became a replica passes us on to its own.
+    One that leads another shard stays our primary, but we must join that shard as a node without its data.
+    """
+    primary = context.myself.shard_primary
+    if gossip.has_primary_moved(context):
+        return primary
+    leader = primary.primary if primary.is_replica else None
+    return leader if leader is not None and leader.is_primary and not leader.is_myself else None
 
 
 def follow_successor(context: SlotContext) -> None:

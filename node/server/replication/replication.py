@@ -234,7 +234,7 @@ class Replication:
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from this address, if not already. Dataset and history stay until the primary answers."""
         context, link = self._context, self.primary_link
-        if link is not None and (link.host, link.port) == (host, port):
+        if link is not None and (link.host, link.port) == (host, port) and not self._is_obsolete(link):
             return
         if context.gates.is_primary:
             context.gates.is_primary = False
@@ -245,6 +245,11 @@ class Replication:
         if context.cluster is None:
             context.config.replicaof = (host, port)
         context.log(Level.NOTICE, f"Connecting to MASTER {host}:{port}")
+
+    def _is_obsolete(self, link: PrimaryLink) -> bool:
+        """Whether the link has synced before its primary changed shards. It must not vouch for our data."""
+        cluster = self._context.cluster
+        return cluster is not None and cluster.view.awaits_copy and link.last_seen_ms is not None
 
     def _disconnect_blocked_clients(self) -> None:
         """A replica cannot complete a wait for replicas or keys."""

@@ -184,3 +184,53 @@ def test_a_planned_drain_causes_no_copy_and_no_warning(absent):
     assert drain.away.view.myself.primary.id == drain.target.id
     assert not kept_key_counts(drain.away)
     assert drain.away.server.replication.lost_writes.last_report is None
+
+
+# --- the drained primary leads another shard by now ----------------------------------------------------
+
+
+def promote_in_its_new_shard(drain: Drain) -> None:
+    drain.run_until(lambda: drain.source.cluster.machine.has_shard_data, "it has the target's keys")
+    drain.ask(drain.source, "CLUSTER", "FAILOVER")
+    drain.run_until(lambda: drain.source.server.is_primary, "it has replaced the target")
+    drain.run(500)
+
+
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_following_the_drained_node_to_its_new_shard_is_no_loss(absent):
+    drain = Drain(absent=absent)
+    drain_into(drain, drain.source, drain.target)
+    promote_in_its_new_shard(drain)
+    drain.bring_back()
+    assert len(drain.away.server.keyspace) == len(drain.source.server.keyspace)
+    assert not kept_key_counts(drain.away)
+    assert drain.away.server.replication.lost_writes.last_report is None
+
+
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_the_last_copy_is_kept_if_the_drained_node_leads_another_shard(absent):
+    drain = drained_without_data(absent)
+    promote_in_its_new_shard(drain)
+    drain.bring_back()
+    assert_kept_and_reported(drain, drain.away, len(KEYS))
+
+
+@pytest.mark.parametrize("keeps_running", [False, True], ids=["stopped", "cut off"])
+def test_old_keys_do_not_pass_for_a_copy_of_the_primarys_new_shard(keeps_running):
+    drain = Drain(absent=1)
+    if keeps_running:
+        drain.bring_back()
+        drain.network.cut([drain.away.host], [node.host for node in drain.nodes])
+        for socket in drain.network.sockets_of(drain.away.host):
+            socket.reset()
+        drain.run(3000)
+    drain_into(drain, drain.source, drain.target)
+    promote_in_its_new_shard(drain)
+    drain.ask(drain.source, "CONFIG", "SET", "repl-diskless-sync-delay", 60)
+    drain.network.heal()
+    if not keeps_running:
+        drain.away.start()
+    drain.run(3000)
+    assert drain.away.view.myself.shard_id == drain.source.view.myself.shard_id
+    (reply,) = drain.ask_all(drain.away, [("CLUSTER", "FAILOVER", "FORCE")])
+    assert isinstance(reply, Exception)
