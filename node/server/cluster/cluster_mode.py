@@ -476,6 +476,7 @@ class ClusterMode:
         view = self.view
         gates = self._context.gates
         gates.cluster_ok = view.state_ok
+        self._replication.positions.cluster_changed()
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
         self._served_slots.update(view, gates.paused_slots, gates.exported_slots)

@@ -5,8 +5,10 @@ older files or none. A partial resync never discards anything, so each such loss
 Why it matters: clients were told that those writes had succeeded, and only this node knows of them.
 The rule:
 - Before the snapshot replaces the dataset, this node compares the two ancestries (see positions.py).
-- Without a shared ID, all keys are lost if the two datasets began separately, unless this node was meant to
-  get other data. Otherwise it says that it cannot tell, which is no alarm: other servers send no ancestry.
+- Without a shared ID, all keys are lost if the two datasets began separately. If they did not, and both
+  ancestries are complete, the primary has gone back to files from before its first replica.
+- Two cases get a notice and no alarm: a node that was meant to get other data, and one that cannot tell.
+  Other servers send no ancestry.
 - In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
 - A node whose shard was drained in its absence deletes its keys without a full sync. It reports their number
   unless the drained primary had all its writes.
@@ -20,6 +22,7 @@ from typing import NamedTuple
 from shoal.cluster.effects import Level
 from shoal.cluster.state.history import Kind, Tag
 from shoal.node.replication.ancestry import (
+    POSSIBLE,
     UNMEASURED,
     Loss,
     Segment,
@@ -76,7 +79,9 @@ class LostWrites:
         """Say what the snapshot lacks. Call this before it replaces the dataset."""
         fork = find_fork(self._positions.segments(), snapshot.segments)
         if fork is None:
-            if len(self._context.keyspace) and not expects_other_data:
+            if expects_other_data:
+                self._report_other_data()
+            elif len(self._context.keyspace) or self._predates_replication(snapshot):
                 self._report_without_fork(snapshot)
             return
         loss = self._compare(snapshot, *fork)
@@ -107,9 +112,30 @@ class LostWrites:
             self._publish(text, Tag.DISCARDS)
         elif history.timeline.has_writes_lost_by(parse_timeline(snapshot.auxiliary)):
             self._warn(UNMEASURED)
+        elif self._predates_replication(snapshot):
+            self._warn(POSSIBLE)
         else:
-            self._context.log(Level.NOTICE, f"This node {CANNOT_TELL}.")
-            self._context.record(Kind.ROLE, CANNOT_TELL, tags=(Tag.CANNOT_COMPARE,))
+            self._notify(CANNOT_TELL, Tag.CANNOT_COMPARE)
+
+    def _predates_replication(self, snapshot: Snapshot) -> bool:
+        """Whether the snapshot is of our dataset, but lacks all that followed its first replica.
+
+        A complete ancestry begins before that, when the offset still was 0.
+        """
+        if parse_id(snapshot.auxiliary.get(INITIAL_REPLID, b"")) != self._history.initial_replid:
+            return False
+        ours = self._positions.segments()
+        theirs = parse_segments(snapshot.auxiliary.get(ANCESTRY, b""))
+        are_complete = bool(theirs) and ours[0].end == theirs[0].end == 0
+        return are_complete and any(segment.has_writes for segment in ours)
+
+    def _report_other_data(self) -> None:
+        if keys := len(self._context.keyspace):
+            self._notify(f"replaces all its keys ({keys}) with the other dataset of its new primary")
+
+    def _notify(self, text: str, *tags: Tag) -> None:
+        self._context.log(Level.NOTICE, f"This node {text}.")
+        self._context.record(Kind.ROLE, text, tags=tags)
 
     def _warn(self, loss: Loss) -> None:
         if loss.is_certain:

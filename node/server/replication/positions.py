@@ -192,6 +192,11 @@ class Positions:
 
     # --- the current position ----------------------------------------------------------------------
 
+    def cluster_changed(self) -> None:
+        """Note at once that this primary serves. It may be deposed before the next tick."""
+        if not self._has_served and self._is_serving:
+            self._sample()
+
     def _sample(self) -> None:
         """Note whether there were writes since the last call."""
         context = self._context

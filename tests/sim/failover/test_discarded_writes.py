@@ -209,3 +209,36 @@ def test_a_successor_that_caught_up_after_an_earlier_failover_has_all_writes():
     shard.run_until(shard.is_settled, "the lagging replica catches up")
     shard.take_over(lagging)
     assert shard.reports(shard.primary) == []
+
+
+def test_a_primary_that_has_served_for_less_than_a_tick_reports_its_writes():
+    shard = Shard(appendonly=True, cluster_node_timeout=5000)
+    shard.stop(shard.primary)
+    shard.cut_off_replica()
+    shard.primary.start()
+    shard.run_until(lambda: shard.primary.view.state_ok, "it serves", every_ms=1)
+    shard.write(5)
+    shard.take_over()
+    (report,) = shard.reports(shard.primary)
+    assert report.startswith(FIVE_COMMANDS)
+
+
+def test_a_replica_reports_a_primary_whose_snapshot_predates_its_first_replica():
+    cluster = Cluster(1, (0, 1, 0), cluster_fast_failover="no", cluster_node_timeout=5000)
+    primary, _, replica, _ = cluster.nodes
+    cluster.ask_all(primary, [WRITE, ("SAVE",)])
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    assert cluster.ask_all(primary, [WRITE, ("WAIT", 1, 0)]) == [2, 1]
+    primary.kill()
+    primary.start()
+    cluster.run(4000)
+    assert "may discard writes" in str(run_tool(cluster, "why cluster")[1])
+
+
+def test_a_node_that_changes_shards_says_how_many_keys_it_drops():
+    shard = Shard()
+    shard.ask(shard.replica, "CLUSTER", "REPLICATE", shard.shards[1][0].id)
+    notice = "replaces all its keys (1) with the other dataset of its new primary"
+    assert shard.reports(shard.replica) == [notice]
+    assert notice in str(run_tool(shard, "events")[1])
+    assert shard.replica.server.replication.lost_writes.last_report is None
