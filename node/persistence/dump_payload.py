@@ -1,7 +1,7 @@
 """The payload of DUMP and RESTORE: object type, RDB encoding, version, checksum.
 
 Source: Redis's DUMP. The footer is a two-byte RDB version and a CRC-64 of everything before it, both
-little-endian.
+little-endian. A checksum of 0 means that there is none: Redis sends such payloads in an atomic migration.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ NO_MEMORY = "OOM the system has no memory for this value"
 MAX_BYTES = 512 << 20
 _FOOTER = Struct("<HQ")
 _FOOTER_BYTES = _FOOTER.size
+_NO_CHECKSUM = bytes(8)
 _STEP_BYTES, _LARGE_BYTES = 8 << 10, 64 << 10
 
 
@@ -101,9 +102,22 @@ def checked(payload: bytes, *, trusted: bool = False) -> bytes:
     if len(payload) < _FOOTER_BYTES:
         raise CommandError(WRONG_CHECKSUM)
     version, checksum = _FOOTER.unpack_from(payload, -_FOOTER_BYTES)
-    if not rdb.readable_version(version) or (not trusted and checksum != crc64(payload[:-8])):
+    if not rdb.readable_version(version):
+        raise CommandError(WRONG_CHECKSUM)
+    if checksum and not trusted and checksum != crc64(payload[:-8]):
         raise CommandError(WRONG_CHECKSUM)
     return payload[:-_FOOTER_BYTES]
+
+
+def with_checksum(payload: bytes) -> bytes:
+    """Return a valid payload itself, or a copy with a checksum if it has none.
+
+    Valkey, Redis 7.0 and Shoal before 0.6 need one. As replicas, they would skip the write.
+    """
+    if not payload.endswith(_NO_CHECKSUM):
+        return payload
+    version, _ = _FOOTER.unpack_from(payload, -_FOOTER_BYTES)
+    return seal(payload[:-_FOOTER_BYTES], version)
 
 
 def restore(payload: bytes, *, trusted: bool = False) -> Value:

@@ -242,11 +242,14 @@ def _restore(
         set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
     call.keyspace.observers.report(db, key, Change.RESTORED)
+    portable = dump_payload.with_checksum(payload)
     if call.keyspace.restores_as_commands and dump_payload.has_deadlines(value):
         for argv in restoring(key, value, expiry):
             call.propagate(*argv)
     elif expiry is not None and not options.absolute:
-        call.propagate(b"RESTORE", key, b"%d" % expiry, payload, *args, b"ABSTTL")
+        call.propagate(b"RESTORE", key, b"%d" % expiry, portable, *args, b"ABSTTL")
+    elif portable is not payload:
+        call.propagate(b"RESTORE", key, ttl, portable, *args)
     return OK
 
 

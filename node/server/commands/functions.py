@@ -9,6 +9,7 @@ from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.dataset.algorithms.numbers import parse_integer
+from shoal.node.persistence.dump_payload import with_checksum
 from shoal.node.persistence.functions_payload import dump_functions, restore_functions
 from shoal.node.resp.replies import OK, CommandError, Pairs, Reply, SetReply, Status
 from shoal.node.server.scripting.functions import Library
@@ -301,4 +302,6 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
     if shared := session.shared_state:
         return shared.change(session, partial(shared.libraries.restore, codes, flush=flush, replace=replace))
     session.server.scripts.functions.restore(codes, flush=flush, replace=replace)
+    if (portable := with_checksum(payload)) is not payload:
+        session.propagate(b"FUNCTION", b"RESTORE", portable, *policy)
     return OK

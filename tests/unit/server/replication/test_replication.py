@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from shoal.node import builtin_commands
+from shoal.node.persistence.dump_payload import dump
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.state.effects import ClosePrimaryLink, CloseSession
@@ -206,6 +207,18 @@ def test_an_unknown_command_or_option_forces_a_full_sync(
     pair.catch_up()
     assert pair.replica.replication.progress().primary_link_up
     assert pair.primary.replication.psync_server.requested_full_syncs == 2, "a second full sync follows"
+
+
+@pytest.mark.parametrize("ttl", [b"0", b"9000"])
+def test_a_payload_without_a_checksum_is_restored_and_propagated_with_one(ttl: bytes) -> None:
+    pair = linked_pair()
+    payload = dump(b"value")
+    pair.write(b"RESTORE", b"key", ttl, payload[:-8] + bytes(8))
+    pair.perform_effects()
+    assert payload in b"".join(pair.to_replica)
+    pair.to_replica.append(encode_command((b"RESTORE", b"imported", ttl, payload[:-8] + bytes(8))))
+    pair.deliver()
+    assert contents(pair.replica) == {(0, b"key"): b"value", (0, b"imported"): b"value"}
 
 
 @pytest.mark.parametrize("argv", [(b"SCAN", b"0", b"COUNT", b"1000"), (b"RANDOMKEY",)])
