@@ -10,7 +10,7 @@ from shoal.cluster.events import Event, MessageReceived, Stopping, Tick
 from shoal.cluster.machine import ClusterMachine
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
 from shoal.node.runtime.network.cluster_bus import Bus, BusLink
-from shoal.node.runtime.network.heartbeat import Heartbeat
+from shoal.node.runtime.network.heartbeat import Heartbeat, encode_heartbeat
 from shoal.node.runtime.system import SYSTEM, System, let_links_read
 from shoal.node.server.server import Server
 
@@ -151,7 +151,7 @@ class ClusterDriver:
         self.is_quiescent = False
         self._deadline_moved.set()
 
-    def stop(self, saves: NodesFileSaves) -> None:
+    def stop(self, bus: Bus, saves: NodesFileSaves) -> None:
         """Save nodes.conf for the last time, and then announce a primary's final offset."""
         cluster = self.server.cluster
         assert cluster is not None
@@ -162,4 +162,4 @@ class ClusterDriver:
         self._heartbeat.stop()
         header = saves.limit_to_saved(cluster.machine.header())
         if header is not None and self.server.is_primary:
-            self._heartbeat.send_last(header)
+            bus.send_last(encode_heartbeat(header))

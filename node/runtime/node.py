@@ -448,7 +448,7 @@ class NodeRuntime:
         self.server.replication.positions.record()
         self.append_only.finish()
         if self.config_saves is not None:
-            self.cluster_driver.stop(self.config_saves)
+            self.cluster_driver.stop(self.bus, self.config_saves)
         self.log.warning("Shoal is now ready to exit, bye bye...")
         self._has_stopped = True
         self.nursery.cancel_scope.cancel()

@@ -185,6 +185,16 @@ class Bus:
                 if link.id > 0 and link.socket is not None and not link.unsent:
                     self._send_or_buffer(link, packet)
 
+    def send_last(self, packet: bytes) -> None:
+        """Send a packet to every member just before the exit, which drops all buffered output.
+
+        On an outbound link, it may queue behind Pub/Sub messages. So it also takes the inbound links, which
+        carry only replies.
+        """
+        for link in list(self.links.values()):
+            if not link.is_unknown:
+                self._send_packets(link.id, packet)
+
     def _over_limit(self, link: BusLink) -> None:
         """Close the link of a peer that does not read, so that its buffer stays bounded."""
         self.handler.count_link_over_limit()

@@ -72,10 +72,6 @@ class Heartbeat:
         """Stop at shutdown, so that the node does not look alive while it frees a large dataset."""
         self._is_stopped = True
 
-    def send_last(self, header: Header) -> None:
-        """Send a last heartbeat at shutdown. A replica that is behind its offset does not take over."""
-        self._send(encode(_heartbeat(header)))
-
     @property
     def interval_seconds(self) -> float:
         return max(self._settings.node_timeout_ms / 1000 / BEATS_PER_TIMEOUT, MIN_INTERVAL_SECONDS)
@@ -88,7 +84,7 @@ class Heartbeat:
         header = self._header
         is_busy = self.interval_seconds <= busy_seconds <= max_busy_seconds(self._settings)
         if header is not None and is_busy and not self._is_asleep() and not self._is_stopped:
-            self._send(encode(_heartbeat(header)))
+            self._send(encode_heartbeat(header))
 
     def _count_blocked_interval(self) -> None:
         call = self._blocking_io.call
@@ -106,7 +102,7 @@ class Heartbeat:
             self.beat(time.monotonic() - self._served_at)
 
 
-def _heartbeat(header: Header) -> Update:
+def encode_heartbeat(header: Header) -> bytes:
     """Build a heartbeat without the PAUSED flag, because the pause may have ended since."""
     header = header._replace(message_flags=header.message_flags & ~MessageFlag.PAUSED)
-    return Update(header, 0, header.sender, NO_SLOTS)
+    return encode(Update(header, 0, header.sender, NO_SLOTS))

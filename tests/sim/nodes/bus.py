@@ -55,6 +55,10 @@ class Bus:
             if link > 0:
                 socket.send(decode(packet))
 
+    def send_last(self, packet: bytes) -> None:
+        """Use only the outbound links, because a simulated link has no send buffer that could be full."""
+        self.send_heartbeat(packet)
+
     def close(self, effect: CloseLink) -> None:
         if socket := self.links.pop(effect.link, None):
             socket.close()

@@ -68,6 +68,29 @@ async def test_a_heartbeat_never_lands_inside_another_packet() -> None:
     assert HEARTBEAT in messages
 
 
+async def test_the_last_packet_reaches_a_member_whose_outbound_link_is_backed_up() -> None:
+    handler = RecordingHandler()
+    handler.is_member = lambda node_id: True
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        socket.create_connection(listening.getsockname(), timeout=10) as theirs,
+    ):
+        ours, _ = listening.accept()
+        ours.setblocking(False)
+        theirs.sendall(encode(HEARTBEAT))
+        async with trio.open_nursery() as nursery:
+            bus = Bus(handler, nursery)
+            bus.accept(ours)
+            bus.connect(Connect(1, NODE, *listening.getsockname()))
+            await until(lambda: len(handler.events) == 2)
+            while not bus.links[1].unsent:
+                bus.send(Send(1, Module(HEADER, 0, 0, bytes(100_000))))
+            bus.send_last(encode(HEARTBEAT))
+            bus.drop_links()
+        with theirs.makefile("rb") as received:
+            assert received.read() == encode(HEARTBEAT)
+
+
 def test_heartbeats_stop_while_replicas_can_still_stand_for_election() -> None:
     settings = ClusterSettings(node_timeout_ms=2000, replica_validity_factor=10)
     assert max_busy_seconds(settings) == 18
