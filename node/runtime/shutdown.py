@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
 ONLY_COPY = "The AOF lacks acknowledged writes ({fault}), and no healthy node is known to have them."
 ONLY_COPY_ADVICE = "Repair the disk or add a replica. SHUTDOWN FORCE exits without those writes."
+PROXY_WAIT_MS = 3000
+"""A forwarded write takes a round trip, unless its primary hangs."""
 
 
 class _Stage(Enum):
@@ -33,7 +35,8 @@ class _Stage(Enum):
 
     HANDOVER = auto()
     """With FAILOVER. If it succeeds, the node shuts down as a replica."""
-    MIGRATE = auto()
+    IN_FLIGHT = auto()
+    """The writes of the proxy, and the keys of MIGRATE."""
     REPLICAS = auto()
     """Writes are paused from here on."""
     AOF = auto()
@@ -75,6 +78,7 @@ class ShutdownSequence:
         """The shutdown in progress."""
         self._stage: _Stage | None = None
         self._handover: Handover | None = None
+        self._proxy_until_ms = 0
         self._replicas_until_ms = 0
         self._waiting: list[Session] = []
 
@@ -161,8 +165,8 @@ class ShutdownSequence:
         """Pass through all stages that have nothing left to wait for."""
         if self._stage is _Stage.HANDOVER:
             self._await_handover(request)
-        if self._stage is _Stage.MIGRATE:
-            self._await_migrate(request)
+        if self._stage is _Stage.IN_FLIGHT:
+            self._await_in_flight(request)
         if self._stage is _Stage.REPLICAS:
             self._await_replicas(request)
         if self._stage is _Stage.AOF:
@@ -185,15 +189,18 @@ class ShutdownSequence:
                 self._fail("This primary owns slots, so it is not safe to shut down. Can't exit.")
                 return
             self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
-        self._stage = _Stage.MIGRATE
+        self._stage = _Stage.IN_FLIGHT
+        self._proxy_until_ms = server.keyspace.steady_ms + PROXY_WAIT_MS
         server.pause.shutdown_is_pending = True
         if server.obligations.owes_deletions:
             self.log.notice("Waiting for MIGRATE to end before shutting down.")
 
-    def _await_migrate(self, request: Shutdown) -> None:
-        """Pause writes once no key is in flight."""
+    def _await_in_flight(self, request: Shutdown) -> None:
+        """Pause writes once no forwarded write and no key is in flight."""
         server = self.server
-        if server.obligations.owes_deletions and not request.abandons_migrations:
+        has_time = server.keyspace.steady_ms < self._proxy_until_ms
+        awaits_proxy = has_time and server.obligations.owes_proxy_replies
+        if (awaits_proxy or server.obligations.owes_deletions) and not request.abandons_migrations:
             return
         if self._waits_for_script(request):
             return  # it has waited for the same keys

@@ -233,8 +233,8 @@ class GateChecks:
             self._blocked.block(session, Blocked(BlockReason.PAUSE, pause.until_ms, argv))
         return is_held
 
-    def hold_migrate(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """MIGRATE already waits for a pause that has yet to begin, which it would delay."""
+    def hold_until_resumed(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Hold a command that would delay a pending pause: MIGRATE, or a write through the proxy."""
         self._blocked.block(session, Blocked(BlockReason.PAUSE, None, argv))
         return True
 

@@ -4,19 +4,20 @@ How it arises: a node acknowledges work before all of it is done. Replicas and t
 and MIGRATE deletes a key only after the target has stored it.
 Why it matters: a shutdown or a manual failover that falls in between loses writes, or leaves a key on two
 nodes. A client that deletes such a key then finds the other copy. Nothing has failed in either case.
-The rule: both settle these obligations in this order. A manual failover needs only the first two, because its
+The rule: both settle these obligations in this order. A manual failover needs only those of MIGRATE: its
 successor catches up by itself, and the old primary keeps running.
 
 | Owed to | What | Why the wait ends |
 |---|---|---|
+| The clients of the proxy | The replies to forwarded writes, such as popped jobs | The wait has a limit |
 | The target of a MIGRATE | The deletion of the keys that it has stored | MIGRATE has a timeout |
 | The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
 | The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
 | The disk | An AOF with the whole dataset, if it is enabled | Its first rewrite succeeds or fails |
 | The cluster | A nodes.conf with the result of its last vote | An election takes moments |
 
-Writes are paused after the first row, because the pause freezes the replication stream. Until then only new
-MIGRATEs wait, so two nodes that send keys to each other cannot deadlock.
+Writes are paused after the second row, because the pause freezes the replication stream. Until then only new
+MIGRATEs and the proxy's writes wait, so two nodes that send keys to each other cannot deadlock.
 
 An atomic migration owes nothing. Its stage is in nodes.conf and on the replicas, and the pause suspends it.
 Nor does a snapshot, or a rewrite of a complete AOF: the final snapshot and the old files replace those.
@@ -44,6 +45,14 @@ class Obligations:
         self._replication = replication
         self._aof = aof
         self._held_imports = held_imports
+
+    # --- to the clients of the proxy ---------------------------------------------------------------
+
+    @property
+    def owes_proxy_replies(self) -> bool:
+        """Whether a forwarded write is unanswered. If it is a pop, only its reply has the element."""
+        clients = (session.forwarding for session in self._context.sessions.values())
+        return any(client is not None and client.is_owed_write_reply for client in clients)
 
     # --- to the other side of a migration ----------------------------------------------------------
 

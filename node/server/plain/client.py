@@ -12,6 +12,7 @@ The rules:
    has many unread replies.
 4. If an upstream breaks, its reads are retried. A write may have run or not, so its client is disconnected.
 5. A request is retried with its user's present permissions, unless its client hung up while it waited.
+6. A node that shuts down sends no further write, and unblocks the waiting pops (see `obligations.py`).
 
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
@@ -258,14 +259,15 @@ class PlainClient(ClientPipeline):
         return True
 
     def _interrupt_blocking(self) -> None:
-        """Unblock the client's blocking command after EOF or a change of user, until it has returned.
+        """Unblock the client's blocking command after EOF, a change of user or SHUTDOWN, until it returns.
 
         Closing its upstream instead could lose a popped element.
         """
         operation = self._first_operation
         if operation is None or operation.timeout is None:
             return
-        if not (self._eof.is_at_eof or self.changed_session_state()):
+        delays_shutdown = self.forwarding.is_stopping and self.is_owed_write_reply
+        if not (self._eof.is_at_eof or self.changed_session_state() or delays_shutdown):
             return
         upstream = cast(Upstream, self.requests[0].upstream)
         if self.in_flight and upstream.remote_id:  # the command has left the proxy
@@ -330,6 +332,11 @@ class PlainClient(ClientPipeline):
         return bool(self.requests) or self.is_paused
 
     @property
+    def is_owed_write_reply(self) -> bool:
+        """Whether a write may have run, and its reply has yet to be passed on."""
+        return any(request.may_write and request not in self._refusals for request in self.requests)
+
+    @property
     def _first_operation(self) -> Operation | None:
         return _operation_of(self.requests[0]) if self.requests else None
 
@@ -385,6 +392,9 @@ class PlainClient(ClientPipeline):
         if (reply := self._reply_if_expired(first, refusal)) is not None:
             self._fail(waiting, reply)
             return
+        if self._is_held_by_shutdown(waiting):
+            self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
+            return
         buffered_bytes = sum(len(request.reply or b"") for request in self.requests)
         if buffered_bytes > MAX_UNSENT_BYTES:  # resend only those that hold back the buffered replies
             waiting = list(takewhile(lambda request: request.reply is None, self.requests))
@@ -402,6 +412,12 @@ class PlainClient(ClientPipeline):
             self._send(first, redirected, asking=refusal.error.startswith(b"ASK "))
             return
         self._resend(waiting)
+
+    def _is_held_by_shutdown(self, waiting: list[Request]) -> bool:
+        """Whether refused writes must stay here. They may go if they hold back the reply to another write."""
+        if not self.forwarding.is_stopping or self.is_owed_write_reply:
+            return False
+        return any(request.may_write for request in waiting)
 
     def _resend(self, waiting: list[Request]) -> None:
         """Reroute the requests. One with a fallback stays on its upstream, or else gets that reply."""

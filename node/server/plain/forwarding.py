@@ -40,6 +40,11 @@ class Forwarding:
         self._retries: dict[Callable[[], None], int] = {}
         self._members: list[tuple[Node, bool, bool, str]] = []
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether this node is shutting down, so that the reply to a further write might reach no client."""
+        return self.context.gates.pause.shutdown_is_pending
+
     def follow_cluster(self) -> None:
         """Update the upstreams and routes. Call this after each change of the topology, and on each tick."""
         if (cluster := self.context.cluster) is not None:

@@ -99,6 +99,7 @@ class PlainPort:
         session_state = client.changed_session_state()
         exclusive_slot = -1 if entry is None or runs_alone else _exclusive_slot(client, entry, argv)
         must_wait = runs_alone or session_state is not None or client.is_full()
+        must_wait |= self.forwarding.is_stopping  # a gate can hold only a client without requests
         if client.requests and (must_wait or exclusive_slot != client.exclusive_slot):
             client.pause(argv)
             return

@@ -19,7 +19,10 @@ class Pause:
     """When a shutdown stops waiting for replicas."""
     failover_is_pending = FlagInput[bool]()
     shutdown_is_pending = FlagInput[bool]()
-    """Whether that pause waits until no keys are in flight. No MIGRATE may start meanwhile."""
+    """Whether that pause waits until no keys are in flight. No MIGRATE may start meanwhile.
+
+    A shutdown also holds the writes of the proxy from then on.
+    """
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
