@@ -23,6 +23,8 @@ from shoal.cluster.state.history import Kind, Tag
 
 _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
+_RANK_SECONDS_PER_REPLICA = 2
+"""Each attempt also waits a second per rank, and a restarted replica ranks after all that are in sync."""
 
 
 def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
@@ -177,8 +179,9 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     """Explain why a replica that has a copy has not replaced its failed primary."""
     evidence = report.recent_event_texts(Kind.NO_ELECTION, replica.id)[-1:]
     refusals = []
+    rank_seconds = _RANK_SECONDS_PER_REPLICA * len(poll.replicas_of(primary))
     for voter in poll.live.values():
-        seconds = _ELECTION_TIMEOUTS * voter.node_timeout
+        seconds = _ELECTION_TIMEOUTS * voter.node_timeout + rank_seconds
         refusals += voter.recent_events(Kind.VOTE_REFUSED, replica.id, seconds)[-1:]
     outdated = [refusal.text for refusal in refusals if Tag.OUTDATED in refusal.tags]
     advice = f"Bring {primary} back."
