@@ -386,7 +386,12 @@ def believe_late_packets(patch: MonkeyPatch) -> None:
         patch.setattr(own_role, name, unless_demoted(getattr(own_role, name)))
 
 
-@bug("could serve", story="blackout", cluster_replica_validity_factor=10, appendonly=True)
+single_shard_bug = partial(
+    bug, "could serve", feature="small", cluster_single_shard=True, cluster_replica_validity_factor=10
+)
+
+
+@single_shard_bug(story="blackout", appendonly=True)
 def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
     status_of = copy_status.of
 
@@ -396,7 +401,7 @@ def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
     patch.setattr(copy_status, "of", too_old_after_a_restart)
 
 
-@bug("could serve", story="late_majority", cluster_replica_validity_factor=10)
+@single_shard_bug(story="late_majority")
 def let_data_age_after_the_primary_has_died(patch: MonkeyPatch) -> None:
     status_of = copy_status.of
 

@@ -10,7 +10,8 @@ the members and the term. A shard can serve safely if a majority of the voters w
   been connected during or after their import. If all its nodes work, whatever they have is its data.
   Where waiting for the primary may save writes, the replica need not take over: if the primary has shut down
   with its data in its files and the replica is at another offset, or if the replica has restarted and the
-  primary has outlived its last sync. Redis lets no restarted replica take over.
+  primary has outlived its last sync. Redis lets no restarted replica take over, nor one that has long been
+  out of sync. So outside a single shard, both may also wait unless the primary's files cannot have more.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -40,6 +41,8 @@ SERVE_TIMEOUTS = 10
 RETIRE_TIMEOUTS = 3
 NOTICE_TIMEOUTS = 2
 """A shard that serves only until it notices the loss does not pass."""
+RETRY_TIMEOUTS = 4
+"""A replica whose validity ends sooner may not get a second attempt in time."""
 
 
 def _owned_or_imported_slots(node: Node) -> int:
@@ -72,6 +75,24 @@ class Copies(Checker):
         """When a replica's own power failure has put it into that set."""
         self._restarted: set[Node] = set()
         """The nodes that have not synced since their start."""
+        self._crashed: set[Node] = set()
+        """The nodes that have not synced since a crash."""
+
+    def may_wait_like_redis(self, node: Node, primary: Node, since_ms: int) -> bool:
+        """Whether Redis Cluster would not elect the replica from then on, and that may save writes."""
+        config = node.server.config
+        factor = config.cluster_replica_validity_factor
+        if config.cluster_single_shard or not factor or primary.is_responsive:
+            return False
+        is_late = since_ms - self.in_sync_ms[node] > (factor - RETRY_TIMEOUTS) * config.cluster_node_timeout
+        if not (is_late or node in self._restarted):
+            return False
+        if node in self._crashed or node in self._outlived:
+            return True
+        if node.view.myself.shard_primary.final_offset is not None:
+            return False
+        is_behind = node.server.replication.history.offset < primary.server.replication.history.offset
+        return is_behind or not primary.cluster.settings.allows_early_replacement
 
     def may_wait_for_primary(self, node: Node) -> bool:
         """Whether the replica's primary has, or may have, saved writes that the replica lacks."""
@@ -109,6 +130,7 @@ class Copies(Checker):
                 self._final_offsets.pop(node, None)
                 self._outlived.discard(node)
                 self._restarted.discard(node)
+                self._crashed.discard(node)
 
     def stepped(self, step: Step) -> None:
         """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
@@ -140,6 +162,8 @@ class Copies(Checker):
         self._record_outliving(node, ending)
         if ending is Ending.SHUTDOWN:
             self._record_shutdown(node)
+        else:
+            self._crashed.add(node)
         could_save = not node.cluster.save_error and node.storage.free_bytes is None
         # After a full sync, the first tick may only start the new AOF. The second notes that it is whole.
         had_ticks = self.world.scheduler.now > self._copied_ms.get(node, 0) + 2 * self.world.options.tick_ms
@@ -190,12 +214,14 @@ class Availability:
     def __init__(self, world: World, copies: Copies) -> None:
         self._world, self._copies = world, copies
         self._probes: dict[int, Operation] = {}
+        self._began_ms = 0
 
     def require(self) -> None:
         """Each shard that can serve safely must accept a write, and its working nodes follow its primary."""
         world, timeout_ms = self._world, self._world.options.node_timeout_ms
         limit_ms, since_ms, judged = SERVE_BASE_MS + SERVE_TIMEOUTS * timeout_ms, {}, set()
         self._probes.clear()
+        self._began_ms = world.scheduler.now
         world.run(NOTICE_TIMEOUTS * timeout_ms)
         while True:
             self._copies.review()
@@ -304,6 +330,7 @@ class Availability:
             and world.lineages.of(node) == world.lineages.of(owner)
             and self._copies.in_sync_ms.get(node, -inf) > oldest_ms
             and not self._copies.may_wait_for_primary(node)
+            and not self._copies.may_wait_like_redis(node, owner, self._began_ms)
             and not owner.view.myself.slot_bits & ~node.view.myself.shard_primary.slot_bits
             and not owner.view.myself.slot_bits & ~self._copies.streamed_slots[node]
             for node in nodes
