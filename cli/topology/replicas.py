@@ -13,7 +13,7 @@ def newest_first(replicas: Sequence[LiveNode], states: InfoByNode) -> list[LiveN
     """Sort replicas by their latest write, to choose the one to promote.
 
     `cluster_data_stamp` has the epoch and the time of a node's data. It counts before the replication offset,
-    because an AOF restores only the stamp.
+    because an AOF restores only the stamp. After a crash, `cluster_saved_offset` stands in for the offset.
     """
     has_stamps = all("cluster_data_stamp" in node.cluster_info for node in replicas if node.keys)
 
@@ -22,7 +22,8 @@ def newest_first(replicas: Sequence[LiveNode], states: InfoByNode) -> list[LiveN
         has_copy = "replica-empty" not in reported_conditions(state)  # otherwise its keys are another shard's
         epoch, _, at_ms = node.cluster_info.get("cluster_data_stamp", "").partition("-")
         stamp = (_number(epoch), _number(at_ms)) if has_stamps else (0, 0)
-        return has_copy, node.keys > 0, stamp, _number(state.get("slave_repl_offset", "")), node.keys
+        offset = node.cluster_info.get("cluster_saved_offset") or state.get("slave_repl_offset", "")
+        return has_copy, node.keys > 0, stamp, _number(offset), node.keys
 
     return sorted(replicas, key=rank, reverse=True)
 

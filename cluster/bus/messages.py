@@ -97,9 +97,9 @@ class MessageFlag(_Flags):
     CHECK_OFFSET = 32768
     """Shoal's own, in a request for votes: deny it if the primary has stopped at a greater offset."""
     RESTARTED = 65536
-    """Shoal's own, with CHECK_OFFSET: the candidate has not synced since its start."""
+    """Shoal's own, with CHECK_OFFSET: the candidate has not synced since its start, or for long."""
     LEFT_EARLY = 131072
-    """Shoal's own, with CHECK_OFFSET: the candidate stopped while its primary was running."""
+    """Shoal's own, with CHECK_OFFSET: only the primary's final offset can vouch for the candidate."""
 
 
 class Header(NamedTuple):

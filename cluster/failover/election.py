@@ -338,7 +338,11 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.requested_ms = election.requested_ms or context.now_ms
     election.epoch = epoch
     is_checked = not is_forced and copy_status.kind_of_election(context) is Takeover.ELECTION
-    checks = clean_stops.checks_to_request(context) if is_checked else MessageFlag.NONE
+    election.needs_check = not is_forced and copy_status.needs_check(context)
+    checks = MessageFlag.NONE
+    if is_checked:
+        checks = clean_stops.checks_to_request(context, is_late=election.needs_check)
+    election.needs_final_offset = MessageFlag.LEFT_EARLY in checks
     election.votes[epoch] = clean_stops.own_vote(context, checks) | old_files.vote_of(context, primary)
     election.claim = primary.config_epoch, primary.slot_bits
     context.log(Level.NOTICE, f"Starting a failover election for epoch {epoch}.")
@@ -347,7 +351,6 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     was_chosen_by_primary = is_forced and primary.has_declared_own_failure
     if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
         context.broadcast(Fail(context.header(), primary.id))
-    election.needs_check = not is_forced and copy_status.needs_check(context)
     flags = MessageFlag.FORCE_ACK if is_forced else checks
     if not election.needs_check:
         flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves
@@ -378,7 +381,7 @@ def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
     epochs.set_own(context, epoch)
-    replace_primary(context, primary)
+    replace_primary(context, primary, has_final_offset=context.election.needs_final_offset)
 
 
 def take_over(context: FailoverContext, primary: Node) -> None:
@@ -392,16 +395,15 @@ def _has_final_offset(context: Context, primary: Node) -> bool:
     """Whether we have all that our primary wrote before its pause or its clean stop."""
     if context.manual.can_start:
         return context.manual.primary_offset == context.offset
-    if context.view.has_left_early:
-        return True  # the voters have compared the offsets
     return primary.final_offset == context.reported_offset
 
 
-def replace_primary(context: FailoverContext, primary: Node) -> None:
+def replace_primary(context: FailoverContext, primary: Node, *, has_final_offset: bool = False) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch.
 
     The `Promotion` lets us later take the slots that the old primary has imported without our knowledge. It
-    lists the nodes of other shards, whose slots we must never take that way.
+    lists the nodes of other shards, whose slots we must never take that way. `has_final_offset` says that
+    the voters have found us at the primary's final offset.
     """
     assert primary is context.myself.primary, "a replica replaces only its own primary"
     context.election = Election()
@@ -413,7 +415,7 @@ def replace_primary(context: FailoverContext, primary: Node) -> None:
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
-    own_role.become_primary(context, has_all_writes=_has_final_offset(context, primary))
+    own_role.become_primary(context, has_all_writes=has_final_offset or _has_final_offset(context, primary))
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
     pings.broadcast_pong(context)

@@ -7,9 +7,13 @@ The rule:
   they hear from that primary again. Meanwhile no replica that is behind it may be elected.
 - A replica that stops while its primary runs has *left early*. No voter may have heard of the writes that
   followed, so it gets votes only from those that know the final offset, and none from itself.
+- So does a replica that has crashed, because no node can tell whether its primary outlived it. And so does
+  one that restarts or has long been out of sync, if the files of its failed primary may have more. Redis
+  Cluster elects none of these. Sentinel promotes them all, so this rule leaves out a single shard.
 - A voter that hears from a primary while one of its replicas is absent saves the primary's offset as that
-  replica's *missed offset*. Without a final offset, a restarted replica must be beyond it. This covers one
-  that saw its primary stop, but missed its next run: a primary serves only after a majority has heard it.
+  replica's *missed offset*. Without a final offset, a restarted or late candidate must be beyond it. This
+  covers one that saw its primary stop, but missed its next run: a primary serves only after a majority has
+  heard it.
 - A node that becomes a voter was no part of such a majority. So it assumes the worst of each primary that it
   has not heard since its own start.
 - Offsets must be comparable across these restarts, and an AOF has none. So nodes.conf records the offset of
@@ -30,8 +34,8 @@ from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.stop_records import CleanStop, Restart
 
 BEHIND = "its master has stopped with writes that it lacks"
-LEFT_EARLY = "it stopped before its master, which may have taken more writes"
-MISSED = "its master went on without it, and it has not synced since its restart"
+LEFT_EARLY = "its master may have saved writes that it lacks"
+MISSED = "its master went on without it, and it has not synced since"
 UNKNOWN_OFFSET = 10**MAX_DIGITS - 1
 """A missed offset that no replica is beyond."""
 
@@ -47,7 +51,7 @@ def stop(context: Context) -> None:
     for replica, primary in _absent_replicas(context, at_stop=True):
         if view.has_live_link(primary):
             replica.missed_offset = primary.replication_offset
-    view.has_left_early |= _has_running_primary(context)
+    view.has_left_early |= _has_running_primary(context) or _may_have_saved_more(context)
     may_lack_writes = context.startup.restart is Restart.UNCLEAN
     if context.has_current_files and context.has_shard_data and not may_lack_writes:
         view.clean_stop = CleanStop(context.offset, has_keys=not context.dataset.is_empty())
@@ -59,6 +63,22 @@ def _has_running_primary(context: Context) -> bool:
     if primary is None or primary.final_offset is not None:
         return False
     return context.primary_link_up or context.view.has_live_link(primary)
+
+
+def _may_have_saved_more(context: Context) -> bool:
+    """Whether a primary that we have heard has failed with files that may be ahead of us.
+
+    An AOF always may. A snapshot is no newer than the last offset that the primary has announced.
+    """
+    primary = context.myself.primary
+    if primary is None or not primary.data_received_ms or not _needs_final_offset(context, primary):
+        return False
+    return not primary.allows_early_replacement or context.offset < primary.replication_offset
+
+
+def _needs_final_offset(context: Context, primary: Node) -> bool:
+    """Whether we lack the final offset, in a mode that accepts no other proof for a doubtful copy."""
+    return primary.final_offset is None and not (context.is_durable or context.settings.single_shard)
 
 
 def start(context: Context) -> None:
@@ -76,6 +96,8 @@ def start(context: Context) -> None:
     if view.clean_stop is not None:
         view.clean_stop = None
         context.persist()
+    elif context.myself.primary is not None:
+        view.has_left_early |= _needs_final_offset(context, context.myself.primary)
 
 
 def advance(context: Context) -> None:
@@ -152,8 +174,10 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
     elif sender.final_offset is not None and link.created_ms >= sender.stopped_ms:
         if sender is context.myself.primary and is_behind(context):
             context.myself.missed_offset = sender.final_offset  # we still lack those writes until we sync
+        for replica in sender.replicas:
+            replica.reports_sync = False  # that was with the former process, and the replica may be gone
         sender.final_offset = None
-        context.persist()
+        context.persist(fsync=True)
 
 
 def record_missed_offsets(context: Context) -> None:
@@ -175,7 +199,7 @@ def record_missed_offsets(context: Context) -> None:
     for replica, primary in _absent_replicas(context):
         if primary.data_received_ms > replica.absent_since_ms:
             if replica.missed_offset is None:
-                context.persist()
+                context.persist(fsync=primary.has_resumed)
             replica.missed_offset = primary.replication_offset
 
 
@@ -213,17 +237,22 @@ def is_behind(context: Context) -> bool:
     return primary is not None and primary.final_offset not in (None, context.reported_offset)
 
 
+def has_lost_offset(context: Context) -> bool:
+    """Whether a crash has left this replica without an offset to compare. A single shard needs none."""
+    return not (context.offset or context.startup.has_synced or context.settings.single_shard)
+
+
 def own_vote(context: Context, checks: MessageFlag) -> set[str]:
     """Return our vote for our own request with these flags. If we left early, we know no final offset."""
     return set() if MessageFlag.LEFT_EARLY in checks else context.own_vote
 
 
-def checks_to_request(context: Context) -> MessageFlag:
-    """Return the flags that ask the voters to check this candidate's offset."""
+def checks_to_request(context: Context, *, is_late: bool) -> MessageFlag:
+    """Return the flags that ask the voters to check our offset. `is_late` if we were not in sync lately."""
     flags = MessageFlag.CHECK_OFFSET
-    if not context.startup.has_synced:
+    if not context.startup.has_synced or (is_late and not context.settings.single_shard):
         flags |= MessageFlag.RESTARTED
-    if context.view.has_left_early:
+    if context.view.has_left_early or (is_late and _may_have_saved_more(context)):
         flags |= MessageFlag.LEFT_EARLY
     return flags
 

@@ -29,6 +29,7 @@ class CopyStatus(Enum):
     )
     TOO_OLD = "disconnected from the primary for longer than allowed"
     NOT_SYNCED = "this replica has restarted from old files or has been a primary, and has not synced since"
+    CRASHED = "this replica has crashed, and cannot tell whether its primary has saved more writes"
     MISSED_IMPORT = "this replica may lack the keys of slots that its primary has imported"
     BEHIND = "the primary has stopped with writes that this replica lacks"
     NO_COPY = "this replica does not have its primary's data yet"
@@ -66,6 +67,8 @@ def of(context: Context) -> CopyStatus:
         return CopyStatus.NO_COPY
     if context.myself.is_outdated:
         return _why_outdated(context)
+    if clean_stops.has_lost_offset(context):
+        return CopyStatus.CRASHED
     if clean_stops.is_behind(context):
         return CopyStatus.BEHIND
     if data_age.was_in_sync_lately(context):

@@ -94,6 +94,8 @@ class Election:
     """The earliest time to ask again in another epoch."""
     claim: tuple[int, int] = (0, 0)
     """The config epoch and the slots in our last request."""
+    needs_final_offset: bool = False
+    """Whether the voters grant our last request only if we are at the primary's final offset."""
     needs_check: bool = False
     """Whether that request asked the voters to check the age of our data."""
 

@@ -90,7 +90,7 @@ class Variables:
     resumed_offset: int = variable("resumedOffset", 0, parse_number)
     """The offset of the clean stop from which this primary has restarted, until it serves or syncs."""
     has_left_early: bool = flag("leftEarly")
-    """Whether this replica has stopped while its primary was running, and has not synced since."""
+    """Whether this replica has exited while its primary may have had more, and has not synced since."""
     retired: frozenset[str] = ids("durableRetired")
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")

@@ -42,8 +42,13 @@ def send(cluster, node, *commands):
 
 
 def serving(cluster):
-    """The replies to GET from the nodes that serve the key."""
-    replies = [reply for node in cluster.alive for reply in cluster.ask_all(node, [("GET", KEY)])]
+    """The replies to GET from the nodes that serve the key, except for the replicas of a single shard."""
+    nodes = [
+        node
+        for node in cluster.alive
+        if node.server.is_primary or not node.server.config.cluster_single_shard
+    ]
+    replies = [reply for node in nodes for reply in cluster.ask_all(node, [("GET", KEY)])]
     return [reply for reply in replies if not isinstance(reply, ReplyError)]
 
 

@@ -69,3 +69,9 @@ def kept_key_counts(node):
             assert loader.reader.finished
             counts.append(loader.loaded)
     return counts
+
+
+def never_fail_over(cluster, replica):
+    """Set `cluster-replica-no-failover`, also for later starts."""
+    cluster.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    replica._directives["cluster_replica_no_failover"] = True

@@ -13,7 +13,7 @@ from tests.sim.durable.durable_shard import (
     serving,
     shut_down,
 )
-from tests.sim.failover.restarts import kept_key_counts, lose_data_files
+from tests.sim.failover.restarts import kept_key_counts, lose_data_files, never_fail_over
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 
 any_files = pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
@@ -26,6 +26,16 @@ def start(files, **directives):
     assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
     cluster.run(500)
     return cluster, primary, replica, voters
+
+
+def start_single_shard(files):
+    """Like `start`. The only other voter is a replica that does not take over."""
+    cluster = Cluster(1, (2,), cluster_single_shard=True, cluster_replicas_vote=True, **files)
+    primary, replica, voter = cluster.nodes
+    never_fail_over(cluster, voter)
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 2, 0)]) == ["OK", 2]
+    cluster.run(500)
+    return cluster, primary, replica, [voter]
 
 
 def start_nodes(*nodes):
@@ -195,7 +205,7 @@ def test_a_replica_that_stops_before_it_notices_the_power_failure_of_its_primary
 
 
 def test_a_replica_that_only_a_voter_had_lost_takes_over_after_a_power_failure():
-    cluster, primary, replica, voters = start(EVERYSEC)
+    cluster, primary, replica, voters = start_single_shard(EVERYSEC)
     cluster.network.cut([replica.host], [voters[0].host])
     cluster.run(3000)
     for node in (primary, replica):
@@ -206,7 +216,7 @@ def test_a_replica_that_only_a_voter_had_lost_takes_over_after_a_power_failure()
 
 
 def test_a_voter_that_missed_the_return_of_a_replica_elects_it_after_a_power_failure():
-    cluster, primary, replica, voters = start(EVERYSEC, cluster_require_full_coverage=False)
+    cluster, primary, replica, voters = start_single_shard(EVERYSEC)
     shut_down(cluster, replica)
     cluster.run(1500)
     shut_down(cluster, voters[0])
@@ -218,6 +228,50 @@ def test_a_voter_that_missed_the_return_of_a_replica_elects_it_after_a_power_fai
         node.kill(loses_power=True)
     start_nodes(voters[0], replica)
     assert first_read(cluster) == "new"
+
+
+# --- elections that Redis would not hold ---------------------------------------------------------------
+
+
+@any_files
+def test_a_replica_that_crashed_moments_before_its_primary_waits(files):
+    cluster, primary, replica, _ = start(files)
+    cluster.ask(replica, "SAVE")
+    cluster.run(200)
+    replica.kill()
+    cluster.ask_all(primary, [("SET", KEY, "new"), ("SAVE",)])
+    primary.kill()
+    replica.start()
+    check_waits_for(cluster, primary, "new")
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["restarted", "late"])
+def test_a_replica_that_has_outlived_a_primary_with_an_aof_waits(is_late):
+    cluster, primary, replica, voters = start(
+        EVERYSEC, cluster_replica_validity_factor=1, repl_ping_replica_period=1
+    )
+    cut_replication(cluster, primary, replica)
+    cluster.ask(primary, "SET", KEY, "new")
+    primary.kill()
+    cluster.ask(replica, "CLIENT", "KILL", "TYPE", "master")
+    cluster.network.heal()
+    cluster.run(50)
+    absent = voters if is_late else [replica]
+    shut_down(cluster, *absent)
+    cluster.run(4000)
+    start_nodes(*absent)
+    check_waits_for(cluster, primary, "new")
+
+
+def test_a_late_majority_elects_a_replica_that_has_all_of_its_primarys_snapshot():
+    cluster, primary, _, voters = start(
+        SNAPSHOTS, cluster_replica_validity_factor=1, repl_ping_replica_period=1
+    )
+    for node in (*voters, primary):
+        node.kill()
+    cluster.run(4000)
+    start_nodes(*voters)
+    assert first_read(cluster) == "old"
 
 
 # --- voters that have missed a run of the primary ------------------------------------------------------

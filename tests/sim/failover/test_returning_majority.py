@@ -1,4 +1,7 @@
-"""A majority with the data elects a primary, however late it returns. A replica that missed much does not."""
+"""A single shard's majority elects a primary however late it returns, but not a replica that missed much.
+
+Other clusters wait, like Redis, for a primary whose files may have more.
+"""
 
 from dataclasses import replace
 
@@ -16,8 +19,10 @@ from tests.sim.durable.durable_shard import (
     serving,
     shut_down,
 )
+from tests.sim.failover.restarts import never_fail_over
 from tests.sim.failover.unfit_primary import IO_ERROR
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.tool import run_tool
 
 LONG_MS = 30_000
 """More than the 21 seconds that the default directives allow at this node timeout."""
@@ -28,12 +33,30 @@ any_shape = pytest.mark.parametrize("shape", [SINGLE, THREE])
 
 def start(shape, replicas=2, **directives):
     if shape == SINGLE:
-        cluster = Cluster(1, (replicas,), cluster_replicas_vote=True, **directives)
+        cluster = Cluster(1, (replicas,), cluster_single_shard=True, cluster_replicas_vote=True, **directives)
     else:
         cluster = Cluster(1, (replicas, 0, 0), **directives)
     cluster.ask(cluster.nodes[0], "SET", KEY, "old")
     cluster.run(2000)
     return cluster, *cluster.shards[0]
+
+
+def start_with_one_candidate(**directives):
+    """Return a single shard, its primary and a replica. The third node only votes."""
+    cluster, primary, replica, voter = start(SINGLE, **directives)
+    never_fail_over(cluster, voter)
+    return cluster, primary, replica
+
+
+def read_after_recovery(cluster, shape):
+    """A single shard recovers by itself. Otherwise, run the command that `shoal why` advises."""
+    if shape == THREE:
+        cluster.run(3000)
+        _, report = run_tool(cluster, "why cluster", first=cluster.nodes[-1])
+        assert f"Bring {cluster.nodes[0].host}:6379 back." in str(report["findings"])
+        _, command, _, *arguments = report["command"].split()
+        assert run_tool(cluster, command, *arguments, first=cluster.nodes[-1])[0] == 0
+    return first_read(cluster)
 
 
 def lose_power(*nodes):
@@ -55,12 +78,12 @@ def stays_down(cluster):
 
 @any_shape
 @pytest.mark.parametrize("directives", [ALWAYS, EVERYSEC], ids=["always", "everysec"])
-def test_the_replicas_elect_after_a_power_failure_that_keeps_the_primary_off(shape, directives):
+def test_a_shard_recovers_from_a_power_failure_that_keeps_the_primary_off(shape, directives):
     cluster, primary, *_ = start(shape, **directives)
     lose_power(*cluster.nodes)
     cluster.run(LONG_MS)
     start_all_but(cluster, primary)
-    assert first_read(cluster) == "old"
+    assert read_after_recovery(cluster, shape) == "old"
 
 
 @any_shape
@@ -89,7 +112,7 @@ def test_a_replica_that_restarts_from_an_older_snapshot_does_not_take_over(shape
 
 @pytest.mark.parametrize("directives", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
 def test_a_replica_whose_restart_undoes_a_change_of_appendonly_does_not_take_over(directives):
-    cluster, primary, replica = start(THREE, 1, **directives)
+    cluster, primary, replica = start_with_one_candidate(**directives)
     cluster.ask(replica, "SAVE")
     cluster.ask(replica, "CONFIG", "SET", "appendonly", "no" if directives is EVERYSEC else "yes")
     cluster.ask(primary, "SET", KEY, "new")
@@ -125,7 +148,7 @@ def test_of_two_restarted_replicas_the_one_that_missed_nothing_wins(shape, absen
     cluster.run(2000)
     lose_power(*cluster.nodes)
     start_all_but(cluster, primary)
-    assert first_read(cluster) == "new"
+    assert read_after_recovery(cluster, shape) == "new"
 
 
 def stop(cluster, primary, replica):
@@ -148,7 +171,7 @@ def pause(cluster, primary, replica):
 @pytest.mark.parametrize("is_power_lost", [False, True])
 @pytest.mark.parametrize("keep_away", [stop, isolate, cut_from_primary, cut_replication, pause])
 def test_a_replica_that_missed_too_much_stays_back(keep_away, is_power_lost):
-    cluster, primary, replica = start(THREE, 1, repl_timeout=2, repl_ping_replica_period=1, **ALWAYS)
+    cluster, primary, replica = start_with_one_candidate(repl_timeout=2, repl_ping_replica_period=1, **ALWAYS)
     keep_away(cluster, primary, replica)
     cluster.ask(primary, "SET", KEY, "new")
     cluster.run(LONG_MS)
@@ -164,7 +187,9 @@ def test_a_replica_that_missed_too_much_stays_back(keep_away, is_power_lost):
 
 @pytest.mark.parametrize("keep_away", [isolate, cut_from_primary])
 def test_a_link_that_is_silent_but_has_not_timed_out_is_no_sync(keep_away):
-    cluster, primary, replica = start(THREE, 1, repl_timeout=600, repl_ping_replica_period=1, **ALWAYS)
+    cluster, primary, replica = start_with_one_candidate(
+        repl_timeout=600, repl_ping_replica_period=1, **ALWAYS
+    )
     keep_away(cluster, primary, replica)
     cluster.ask(primary, "SET", KEY, "new")
     cluster.run(LONG_MS)
@@ -186,7 +211,7 @@ def lose_power_after_a_broken_disk(cluster, primary, replica):
 
 
 def test_a_replica_whose_disk_was_broken_for_long_stays_back_after_a_restart():
-    cluster, primary, replica = start(THREE, 1, **EVERYSEC)
+    cluster, primary, replica = start_with_one_candidate(**EVERYSEC)
     lose_power_after_a_broken_disk(cluster, primary, replica)
     assert stays_down(cluster)
 
@@ -199,7 +224,7 @@ def test_of_two_restarted_replicas_the_one_whose_disk_worked_wins(broken):
 
 
 def test_a_replica_that_has_caught_up_is_no_longer_outdated():
-    cluster, primary, replica = start(THREE, 1, **ALWAYS)
+    cluster, primary, replica = start_with_one_candidate(**ALWAYS)
     shut_down(cluster, replica)
     cluster.ask(primary, "SET", KEY, "new")
     cluster.run(LONG_MS)
@@ -225,7 +250,7 @@ def test_a_replica_is_outdated_by_the_time_that_it_misses_of_a_successor():
 @pytest.mark.parametrize("imports_a_slot", [False, True])
 def test_a_replica_that_missed_a_new_epoch_takes_over_unless_it_came_with_a_slot(imports_a_slot):
     cluster, primary, replica = start(THREE, 1, **ALWAYS)
-    lose_power(replica)
+    shut_down(cluster, replica)
     if imports_a_slot:
         source = cluster.owner_of(16383)
         cluster.ask(primary, "CLUSTER", "SETSLOT", 16383, "IMPORTING", source.id)
@@ -234,7 +259,7 @@ def test_a_replica_that_missed_a_new_epoch_takes_over_unless_it_came_with_a_slot
     else:
         assert cluster.ask(primary, "CLUSTER", "BUMPEPOCH").startswith("BUMPED")
     cluster.run(1000)
-    lose_power(primary)
+    shut_down(cluster, primary)
     replica.start()
     assert stays_down(cluster) == imports_a_slot
 
@@ -287,7 +312,7 @@ def test_late_packets_of_a_dead_successor_do_not_keep_the_other_two_apart(durabl
 
 
 def test_a_replica_with_the_nodes_conf_of_an_earlier_version_waits_until_it_has_synced():
-    cluster, primary, replica = start(THREE, 1, **ALWAYS)
+    cluster, primary, replica = start_with_one_candidate(**ALWAYS)
     lose_power(primary, replica)
     replica.nodes_conf.save(replace(replica.nodes_conf.load(), recent_offset=None), fsync=True)
     replica.start()
@@ -301,7 +326,7 @@ def test_a_replica_with_the_nodes_conf_of_an_earlier_version_waits_until_it_has_
 
 
 def test_voters_that_count_no_absence_cannot_vouch_for_a_restarted_replica(monkeypatch):
-    cluster, primary, replica = start(THREE, 1, **ALWAYS)
+    cluster, primary, replica = start_with_one_candidate(**ALWAYS)
     earlier, header = cluster.nodes[-1].id, Context.header
 
     def without_the_flag(context, *flags):

@@ -52,6 +52,8 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.config_edits.overridden_directives())
     if stamp := server.replication.history.timeline.stamp:
         text += b"cluster_data_stamp:%d-%d\r\n" % stamp
+    if cluster.view.recent_offset and not server.replication.history.offset:
+        text += b"cluster_saved_offset:%d\r\n" % cluster.view.recent_offset
     if server.config.cluster_whole_databases:
         text += b"cluster_whole_databases:1\r\n"
     if server.config.cluster_single_shard:
