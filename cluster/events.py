@@ -189,6 +189,11 @@ class ReplicaAhead:
 
 
 @dataclass(frozen=True, slots=True)
+class SnapshotTaken:
+    """This node has begun to save a snapshot, at the offset that it has last reported."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaLoading:
     """A replica is loading files that may be newer than those from which this primary has started."""
 
@@ -428,6 +433,7 @@ Event = (
     | MarkerCopied
     | ReplicaAhead
     | ReplicaLoading
+    | SnapshotTaken
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

@@ -58,6 +58,7 @@ from shoal.cluster.events import (
     SetSlotNode,
     SettingsChanged,
     SlotChangedByPrimary,
+    SnapshotTaken,
     Stopping,
     Tick,
     WritesPaused,
@@ -478,6 +479,8 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             empty_restart.yield_to(context, node, stamp)
         case ReplicaLoading():
             cluster_state.prolong_start(context)
+        case SnapshotTaken():
+            fast_failover.announce_snapshot(context)
         case HealthChanged():
             resignation.record_health(context, event)
         case WritesPaused(offset):

@@ -14,6 +14,7 @@ The rule:
 - A primary with an AOF may have writes that no replica has, and brings them back when it restarts. So with
   `cluster-fast-failover auto`, a primary is suspected early only if its own headers have allowed that. It
   allows it without an AOF, and in durable mode, where a replica has every acknowledged write.
+- A snapshot brings writes back too. So a primary tells its replicas the offset of each one.
 - A primary in a crash loop is back before each timeout, but serves nobody. Once the loop has lasted a node
   timeout, it has had its chance to restart, and a replica takes over at its next exit.
 - A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
@@ -70,6 +71,13 @@ def advance(context: FailoverContext) -> None:
                 failure_detection.fail_if_quorum(context, node)
         elif node.is_in_restart_grace and not _may_skip_timeout(context, node):
             failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica
+
+
+def announce_snapshot(context: Context) -> None:
+    """Send our offset to the replicas, so that one which lags behind the snapshot lets us restart from it."""
+    if context.settings.allows_early_replacement and not context.is_durable:
+        for replica in context.myself.replicas:
+            pings.send_ping(context, replica, MessageType.PONG)
 
 
 def _shard_of(node: Node) -> list[Node]:

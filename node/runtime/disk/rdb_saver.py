@@ -89,6 +89,8 @@ class RdbSaver:
         server.statistics.last_writer_start_us = writer.start_us
         self.log.notice(f"Background saving started by {describe(writer)}")
         self._log_portability()
+        if not is_last:
+            self._tell_cluster()
         return self._running
 
     def begin_for(self, waiting: Session) -> SnapshotFile | None:
@@ -179,7 +181,12 @@ class RdbSaver:
         finally:
             encoder.stop()
         self._succeeded(changes, encoder.copied)
+        self._tell_cluster()
         return True
+
+    def _tell_cluster(self) -> None:
+        if self.server.cluster is not None:
+            self.server.cluster.snapshot_taken()
 
     def _encoder(self, auxiliary: dict[bytes, bytes]) -> SnapshotEncoder:
         keyspace, config = self.server.keyspace, self.server.config

@@ -50,6 +50,7 @@ from shoal.cluster.events import (
     SetSlotNode,
     SetSlotStable,
     SettingsChanged,
+    SnapshotTaken,
     Tick,
     WritesPaused,
 )
@@ -528,6 +529,11 @@ class ClusterMode:
         if not stream.is_recording or stream.is_frozen or not is_readable:
             return
         self._propagation.send_to_replicas([open_slot_encoding.command(request) for request in requests])
+
+    def snapshot_taken(self) -> None:
+        """Let the replicas know that our files reach the current offset."""
+        if self.view.myself.replicas:
+            self.step(SnapshotTaken())
 
     def dataset_copied(self, *, is_related: bool) -> None:
         """Report a full sync, and note in the AOF which shard the data now belongs to.

@@ -37,6 +37,23 @@ def test_a_primary_with_an_aof_restarts_with_the_writes_that_its_replica_lacks(s
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == survivor
 
 
+@pytest.mark.parametrize("command", ["SAVE", "BGSAVE"])
+def test_a_primary_restarts_with_a_snapshot_that_is_ahead_of_its_replica(command):
+    cluster, primary, replica = cluster_with_a_key()
+    cluster.network.cut([primary.host], [replica.host], PORT)
+    cluster.ask_all(primary, [("SET", KEY, "new"), (command,)])
+    cluster.run_until(lambda: primary.server.rdb.saves, "it has saved", every_ms=1)
+    for socket in cluster.network.sockets_of(primary.host):
+        if socket.port == PORT:
+            socket.reset()
+    primary.kill()
+    cluster.network.heal()
+    cluster.run(1000)
+    primary.start()
+    cluster.run_until(cluster.is_settled, "the shard has one primary")
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "new"
+
+
 @pytest.mark.parametrize("has_aof", [True, False])
 def test_config_set_appendonly_decides_about_the_next_failover(has_aof):
     cluster, primary, replica = cluster_with_a_key(appendonly=not has_aof)
