@@ -103,7 +103,7 @@ class LossesAreReported(Checker):
         foreign = self._from_former_shards.get(node, set())
         foreign -= appends_of(node)
         own = [append for append in lost if append not in foreign]
-        if own and not alarms and not any(Tag.CANNOT_COMPARE in note.tags for note in notes):
+        if own and not alarms:
             raise Violation(f"{node} silently discards {len(own)} acknowledged writes, such as {own[0]}")
         if alarms and not lost and self._contains(node, sync.last_write):
             raise Violation(f"a false alarm: {source} has all writes of {node}, but {alarms[0].text}")
