@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
+import hiredis
 import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
@@ -107,7 +108,7 @@ class Client:
         self.is_usable = False
         try:
             with trio.fail_after(timeout):
-                await self._stream.send_all(b"".join(map(encode_command, commands)))
+                await self._stream.send_all(_encode(commands))
                 replies = await self._receive(len(commands))
             self.is_usable = True
             return replies
@@ -136,6 +137,14 @@ class Client:
 
     async def aclose(self) -> None:
         await self._stream.aclose()
+
+
+def _encode(commands: Sequence[Command]) -> bytes:
+    try:
+        # The stub of hiredis allows only tuples of one item.
+        return b"".join(map(hiredis.pack_command, map(tuple, commands)))  # type: ignore[arg-type]
+    except (TypeError, UnicodeError):  # hiredis is faster, but refuses an argument that was not UTF-8
+        return b"".join(map(encode_command, commands))
 
 
 async def connect(address: Address, credentials: Credentials, *, timeout: float = CONNECT_TIMEOUT) -> Client:

@@ -11,6 +11,7 @@ Source: the RESP protocol specification, version 2 (the tool never sends HELLO, 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import islice
 
 from shoal.cli.errors import CliError, ReplyError
 
@@ -46,6 +47,10 @@ class _Incomplete:
 
 _INCOMPLETE = _Incomplete()
 _MAX_INTEGER_DIGITS = 20
+_WINDOW_BYTES = 4096
+_COMMON_REPLIES: dict[bytes, Reply] = {b"+OK": b"OK", b"$-1": None}
+_COMMON_REPLIES.update((b":%d" % number, number) for number in range(-2, 1024))
+_SHORT_LENGTHS = {b"$%d" % length: length for length in range(1024)}
 
 
 class ReplyParser:
@@ -65,6 +70,7 @@ class ReplyParser:
         self._buffer += data
         replies: list[Reply] = []
         while True:
+            self._take_short_values(replies)
             value = self._next_value()
             if isinstance(value, _Incomplete):
                 break
@@ -77,6 +83,27 @@ class ReplyParser:
         self._searched_to = max(self._searched_to - self._position, 0)
         self._position = 0
         return replies
+
+    def _take_short_values(self, replies: list[Reply]) -> None:
+        """Parse a run of numbers and short strings at once, which is several times faster.
+
+        They come from a window within all limits. An array's last element is left for `_place`.
+        """
+        start = self._position
+        if not self._buffer.startswith((b":", b"$", b"+"), start):
+            return
+        size = min(_WINDOW_BYTES, self.limits.line, self.limits.bulk, self.limits.total)
+        window = bytes(self._buffer[start : start + size])
+        if self._open_arrays:
+            innermost = self._open_arrays[-1]
+            values, used = _parse_short_values(window, min(innermost.missing - 1, size))
+            innermost.items += values
+            innermost.missing -= len(values)
+            self._spend(used)
+        else:
+            values, used = _parse_short_values(window, size)
+            replies += values
+        self._position += used
 
     def _place(self, value: Reply | _OpenArray) -> Reply | _Incomplete:
         """Put a value into the innermost open array, closing every array this completes."""
@@ -165,3 +192,28 @@ class ReplyParser:
         self._spent_bytes += size
         if self._spent_bytes > self.limits.total:
             raise MalformedReplyError(f"the server's reply is larger than {self.limits.total} bytes")
+
+
+def _parse_short_values(data: bytes, at_most: int) -> tuple[list[Reply], int]:
+    """Parse values up to the first that is not short, whole and plain. Returns them and their size."""
+    lines = data.split(b"\r\n", 2 * at_most)[:-1]
+    remaining = iter(lines)
+    values: list[Reply] = []
+    strings = 0
+    for line in islice(remaining, at_most):
+        if line in _COMMON_REPLIES:
+            values.append(_COMMON_REPLIES[line])
+        elif line in _SHORT_LENGTHS:
+            string = next(remaining, None)
+            if string is None or len(string) != _SHORT_LENGTHS[line]:  # it may contain a line break
+                break
+            values.append(string)
+            strings += 1
+        elif line[:1] == b":" and line[1:].isdigit() and len(line) <= _MAX_INTEGER_DIGITS:
+            values.append(int(line[1:]))
+        elif line[:1] == b"+":
+            values.append(line[1:])
+        else:
+            break
+    parsed = lines[: len(values) + strings]
+    return values, len(b"".join(parsed)) + 2 * len(parsed)
