@@ -55,7 +55,7 @@ def build_parser(only: str | None = None) -> SubcommandParser:
             *(slots.Reshard(), slots.Rebalance(), slots.Fix(), membership.SetTimeout()),
         ),
         "copy data and check files": (
-            *(data.Backup(), data.Restore(), data.Import()),
+            *(data.Backup(), data.Restore(), data.Import(), data.Compare()),
             *(data.CheckRdb(), data.CheckAof()),
         ),
         "other commands": (

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
-from shoal.cli.network.client import Client, Command
+from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.scan import scan
 from shoal.cluster.slots import key_slot
 
-_SCAN_COUNT = 1000
 _NAMED = 10
 
 
@@ -37,22 +38,19 @@ class Rule(NamedTuple):
         return "TS.CREATERULE", *self[:2], "AGGREGATION", *self[2:]
 
 
-async def read_compaction_rules(link: Client) -> list[Rule]:
-    """Return the rules of the selected database."""
-    if await link.call_many([("COMMAND", "INFO", "TS.INFO")]) == [[None]]:
+async def read_compaction_rules(source: Router, selection: Command = ()) -> list[Rule]:
+    """Return the rules of the selected database. `selection` has options for SCAN."""
+    known = await source.on_primaries(lambda node: node.call_many([("COMMAND", "INFO", "TS.INFO")]))
+    if all(replies == [[None]] for replies in known.values()):
         return []
     rules: list[Rule] = []
-    cursor = b"0"
-    while True:
-        match await link.call_many([("SCAN", cursor, "COUNT", _SCAN_COUNT, "TYPE", "TSDB-TYPE")]):
-            case [[bytes() as cursor, list() as found]]:
-                keys = [key for key in found if isinstance(key, bytes)]
-            case _:  # the server has no such type
-                return rules
-        for key, info in zip(keys, await link.call_many([("TS.INFO", key) for key in keys]), strict=True):
-            rules += _rules_in(key, info)
-        if cursor == b"0":
-            return rules
+    with suppress(ReplyError):  # the server has no such type
+        async with scan(source, (*selection, "TYPE", "TSDB-TYPE")) as key_lists:
+            async for keys in key_lists:
+                (infos,) = await source.call_each(keys, b"TS.INFO")
+                for key, info in infos.items():
+                    rules += _rules_in(key, info)
+    return rules
 
 
 @contextmanager

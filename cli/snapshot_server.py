@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
@@ -15,7 +14,7 @@ from shoal.cli.embedded import Error, Server
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
-from shoal.cli.network.client import Client, Command, Credentials, connected
+from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.info import read_info
 
@@ -80,19 +79,3 @@ async def open_snapshot_server() -> AsyncIterator[SnapshotServer]:
                     yield SnapshotServer(server, Path(folder, "dump.rdb"), link, client)
     except Error as problem:
         raise CliError("cannot run a server to read snapshots", str(problem).splitlines()[-1:]) from problem
-
-
-async def read_formats(target: Client) -> Command:
-    """Return the directives with which the temporary server's DUMP gives payloads that `target` reads.
-
-    Servers differ in hash fields that expire, and in streams (see "Return to Redis or Valkey" in the manual).
-    """
-    info = await read_info(target, "server")
-    redis, valkey = (
-        tuple(map(int, re.findall(r"\d{1,9}", info.get(f"{name}_version", ""))))
-        for name in ("redis", "valkey")
-    )
-    return (
-        *("rdb-field-expiry-format", "valkey" if valkey >= (9,) else "redis"),
-        *("rdb-listpack-format", "minimal" if redis >= (8, 8) else "padded"),
-    )

@@ -13,6 +13,7 @@ from shoal.cli.errors import CliError
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+Other = TypeVar("Other")
 
 POLL_SECONDS = 0.02
 
@@ -48,6 +49,30 @@ async def for_each(
     if failures:
         raise failures[0]
     return [results[index] for index in range(len(items))]
+
+
+async def both(
+    first: Callable[[], Awaitable[Result]], second: Callable[[], Awaitable[Other]]
+) -> tuple[Result, Other]:
+    """Run two tasks concurrently and return both results. An exception in one cancels the other."""
+    first_results: list[Result] = []
+    second_results: list[Other] = []
+    failures: list[Exception] = []
+
+    @trio.lowlevel.enable_ki_protection
+    async def run(work: Callable[[], Awaitable[Item]], results: list[Item]) -> None:
+        try:
+            results.append(await work())
+        except Exception as failure:
+            failures.append(failure)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: run(first, first_results))
+        nursery.start_soon(lambda: run(second, second_results))
+    if failures:
+        raise failures[0]
+    return first_results[0], second_results[0]
 
 
 async def first_of(*functions: Callable[[], Awaitable[Result]]) -> Result:

@@ -5,7 +5,7 @@
 - Slots: reshard, rebalance, fix.
 - All nodes: check, info, call, set_timeout.
 - Watching: dashboard, top, events, why.
-- Data: import_keys, backup, restore, check_rdb, check_aof.
+- Data: import_keys, compare, backup, restore, check_rdb, check_aof.
 
 Each has a `run_*` function that returns the exit status. Start with info.py, a short and typical one.
 Commands may import the other packages of `shoal.cli`. Only scale.py runs other commands.

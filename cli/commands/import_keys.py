@@ -1,12 +1,13 @@
-"""`shoal import`: move or copy keys from a standalone server into a cluster or another standalone server."""
+"""`shoal import`: move or copy keys from a server or a cluster into another one."""
 
 from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryFile
 
@@ -21,28 +22,28 @@ from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
 from shoal.cli.local.state import default_root
-from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
-from shoal.cli.migration.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
-from shoal.cli.migration.importer import TARGET_IS_FULL, Importer, Transfer
-from shoal.cli.migration.journal import open_journal
-from shoal.cli.migration.key_copier import KeyCopier, Orphans
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.memory_check import MemoryCheck
 from shoal.cli.migration.progress import progress_for
-from shoal.cli.migration.source_keys import Source
-from shoal.cli.migration.target import Target
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials, connected
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.client_ports import has_process
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.health import check_slots
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.liveness import require_readable_owners
-from shoal.cli.topology.plain_ports import has_cluster_directive
 from shoal.cli.topology.reports import print_check
-from shoal.cli.topology.standalone import StandaloneGroup, open_any
+from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
+from shoal.cli.transfer.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
+from shoal.cli.transfer.dataset import Dataset, open_source
+from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
+from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
+from shoal.cli.transfer.journal import open_journal
+from shoal.cli.transfer.key_copier import KeyCopier, Orphans
+from shoal.cli.transfer.memory_check import MemoryCheck
+from shoal.cli.transfer.payload_writer import PayloadWriter, Unsupported
+from shoal.cli.transfer.scan import count_matching, matching
 
 _KEYS_NAMED = 10
 _PROBE_TTL_MS = 60_000
@@ -57,6 +58,21 @@ class Outcome:
     conflicts: list[bytes]
     why_kept: str
     """Why the source keeps keys that were to be moved, and have not changed."""
+    unsupported: Unsupported = field(default_factory=Unsupported)
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """What to import, and how."""
+
+    source: Dataset
+    target: Dataset
+    transfers: Sequence[Transfer]
+    pattern: bytes | None
+    options: MigrateOptions
+    copy: bool
+    rules: CompactionRuleCopier
+    printer: Printer
 
 
 async def run_import(
@@ -69,49 +85,40 @@ async def run_import(
     source_credentials: Credentials,
     source_database: int | None,
     target_database: int | None,
+    pattern: bytes | None,
     copy: bool,
     force: bool,
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
-    async with open_any(seed, credentials) as cluster, connected(source, source_credentials) as link:
-        kind = "server" if isinstance(cluster, StandaloneGroup) else "cluster"
-        printer.step(f"Importing data from {source} to {kind} {seed}")
-        info = await _read_info(link)
-        _check_both_ends(cluster, info, printer)
-        await _refuse_cluster_as_source(cluster, link, info)
-        indexed = (0, *await databases_with_definitions(link)) if "shoal_version" in info else (0,)
-        wanted = _choose_databases(source, keys_by_database(info), indexed, source_database, target_database)
+    timeout = CALL_TIMEOUT + options.timeout_ms / 1000
+    async with open_any(seed, credentials) as cluster, open_source(source, source_credentials) as origin:
+        printer.step(f"Importing data from {source} to {_kind_of(cluster)} {seed}")
+        reader = Dataset(origin, "the source", timeout, options.batch_keys)
+        sizes = await reader.count_keys()
+        info = await _read_info(_any_primary(reader))
+        await _refuse_same_process(cluster, info)
+        _require_writable(cluster, printer)
+        indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
+        wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         await cluster.require_database(wanted[0].target)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
-        await _select(cluster, link, transfers[0])
-        memory_check = MemoryCheck(cluster, replace=options.replace)
-        if await memory_check.read_limits():
-            for each in transfers:
-                await memory_check.measure(link, each.source, into=each.target)
-        memory_check.require(printer, force=force)
-        has_functions = await copy_libraries(link, cluster, printer, replace=options.replace)
-        indexes = IndexCopier(cluster, printer, replace=options.replace)
-        rules = CompactionRuleCopier(cluster)
-        for each in transfers:
-            if each.source in indexed:
-                await _select(cluster, link, each)
-                await indexes.copy_from_server(link, source_credentials, each.target)
-        send = _migrate_keys if await needs_migrate(link, cluster, copy=copy) else _import_keys
-        outcome = await send(cluster, link, transfers, rules, printer, options, copy=copy)
-        sizes = keys_by_database(await _read_info(link))
-    left = sum(sizes.pop(each.source, 0) for each in transfers)
+        if pattern is not None:
+            transfers = [
+                each._replace(keys=await count_matching(reader, each.source, pattern)) for each in transfers
+            ]
+        target = Dataset(cluster, "the target", timeout)
+        job = Job(reader, target, transfers, pattern, options, copy, CompactionRuleCopier(cluster), printer)
+        await _select(job, transfers[0])
+        await _require_room(job, force=force)
+        has_functions = await copy_libraries(_any_primary(reader), cluster, printer, replace=options.replace)
+        indexes = await _copy_indexes(job, indexed, source_credentials)
+        if isinstance(origin, SingleConnection) and await needs_migrate(origin.link, cluster, copy=copy):
+            outcome = await _migrate_keys(job, origin.link)
+        else:
+            outcome = await _import_keys(job)
+        left, sizes = await _count_remaining(job)
     counts = outcome.counts
-    _report_conflicts(outcome.conflicts, kind, printer)
-    rules.report(printer)
-    counts.report(printer)
-    written = 0 if copy or outcome.why_kept else max(left - len(outcome.conflicts), 0)
-    if outcome.why_kept:
-        printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
-    if written:
-        printer.warning(
-            f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
-            "value or none. Run this again to import the rest."
-        )
+    written = _report_problems(job, outcome, left)
     skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
     result = f"Imported {count(counts.held, 'key')}{indexes.report()}."
     if skipped:
@@ -124,9 +131,75 @@ async def run_import(
         print_result(printer, result)
     conflicts = [text_of(key) for key in outcome.conflicts]
     fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **counts.fields()}
-    printer.document({"imported_keys": counts.held, "conflicts": conflicts, **fields})
-    lacks_definitions = rules.failures or indexes.has_failed or not has_functions
-    return 1 if conflicts or counts.missing or lacks_definitions else 0
+    printer.document(
+        {"imported_keys": counts.held, "conflicts": conflicts, **fields, **outcome.unsupported.fields()}
+    )
+    lacks_definitions = job.rules.failures or indexes.has_failed or not has_functions
+    return 1 if conflicts or counts.missing or outcome.unsupported.total or lacks_definitions else 0
+
+
+def _any_primary(side: Dataset) -> Client:
+    return side.cluster.connection(side.owner_of(b""))
+
+
+def _kind_of(cluster: Cluster) -> str:
+    return "server" if isinstance(cluster, StandaloneGroup) else "cluster"
+
+
+async def _find_indexed_databases(source: Dataset) -> list[int]:
+    found = await source.on_primaries(databases_with_definitions)
+    return sorted({0}.union(*found.values()))
+
+
+async def _require_room(job: Job, *, force: bool) -> None:
+    memory_check = MemoryCheck(job.target.cluster, replace=job.options.replace)
+    if await memory_check.read_limits():
+        for each in job.transfers:
+            await job.source.select(each.source)
+            await memory_check.measure(job.source, each.target, selection=matching(job.pattern))
+        await job.source.reload()  # that may have taken long
+    memory_check.require(job.printer, force=force)
+
+
+async def _copy_indexes(job: Job, indexed: Sequence[int], credentials: Credentials) -> IndexCopier:
+    indexes = IndexCopier(job.target.cluster, job.printer, replace=job.options.replace)
+    for each in job.transfers:
+        if each.source in indexed:
+            await _select(job, each)
+            link = job.source.cluster.key_connection(job.source.owner_of(b""))
+            await indexes.copy_from_server(link, credentials, each.target)
+    return indexes
+
+
+async def _count_remaining(job: Job) -> tuple[int, dict[int, int]]:
+    """Count the selected keys that a move has left on the source, and those in each other database."""
+    sizes = await job.source.count_keys()
+    left = 0
+    for each in job.transfers:
+        # INFO also counts keys that do not match, and the copies that a migration hides.
+        if sizes.pop(each.source, 0) and not job.copy:
+            left += await count_matching(job.source, each.source, job.pattern)
+    return left, sizes
+
+
+def _report_problems(job: Job, outcome: Outcome, left: int) -> int:
+    """Print what has not arrived or not left. Returns how many keys remain because of later writes."""
+    printer = job.printer
+    source = job.source.cluster.seed
+    _report_conflicts(outcome.conflicts, _kind_of(job.target.cluster), printer)
+    outcome.unsupported.report(printer)
+    job.rules.report(printer)
+    outcome.counts.report(printer)
+    if outcome.why_kept:
+        printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
+        return 0
+    written = max(left - len(outcome.conflicts) - outcome.unsupported.total, 0)
+    if written:
+        printer.warning(
+            f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
+            "value or none. Run this again to import the rest."
+        )
+    return written
 
 
 def _choose_databases(
@@ -149,11 +222,14 @@ async def _read_info(link: Client) -> dict[str, str]:
     return parse_info(expect_text(await link.call("INFO")))
 
 
-def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: Printer) -> None:
-    """Raise CliError if the target is the source itself, a replica, or an unhealthy cluster."""
+async def _refuse_same_process(cluster: Cluster, source_info: Mapping[str, str]) -> None:
+    if "run_id" in source_info and await has_process(cluster, source_info["run_id"]):
+        raise _same_server_error(cluster)
+
+
+def _require_writable(cluster: Cluster, printer: Printer) -> None:
+    """Raise CliError if the target is a replica or an unhealthy cluster."""
     if isinstance(cluster, StandaloneGroup):
-        if "run_id" in source_info and source_info["run_id"] == cluster.node.info.get("run_id"):
-            raise _same_server_error(cluster)
         if primary := cluster.node.primary:
             raise CliError(f"{cluster.seed} is a replica; import into its primary, {primary}")
     else:
@@ -166,62 +242,35 @@ def _check_both_ends(cluster: Cluster, source_info: Mapping[str, str], printer: 
             )
 
 
-async def _refuse_cluster_as_source(cluster: Cluster, link: Client, info: Mapping[str, str]) -> None:
-    """Raise CliError if the source is a cluster node or a cluster's proxy.
-
-    From the target's own plain port, keys would move onto themselves. Its user may lack CONFIG GET.
-    """
-    if (
-        "shoal_version" in info
-        and info.get("cluster_enabled") == "0"
-        and (await has_cluster_directive(link) or await has_process(cluster, info.get("run_id", "")))
-    ):
-        raise CliError(
-            f"{link.address} is the plain port of a cluster; name a standalone server in --from, or use "
-            "shoal backup and shoal restore"
-        )
-    if info.get("cluster_enabled") == "1":
-        raise CliError("The source node should not be a cluster node. Name a standalone server in --from.")
-
-
-async def _select(cluster: Cluster, link: Client, transfer: Transfer) -> None:
+async def _select(job: Job, transfer: Transfer) -> None:
     try:
-        await link.select(transfer.source)
+        await job.source.select(transfer.source)
     except ReplyError as error:
-        raise CliError(f"{link.address} does not serve database {transfer.source}: {error}") from error
-    await cluster.select(transfer.target)
+        raise CliError(
+            f"{job.source.cluster.seed} does not serve database {transfer.source}: {error}"
+        ) from error
+    await job.target.cluster.select(transfer.target)
 
 
-async def _import_keys(
-    cluster: Cluster,
-    link: Client,
-    transfers: Sequence[Transfer],
-    rules: CompactionRuleCopier,
-    printer: Printer,
-    options: MigrateOptions,
-    *,
-    copy: bool,
-) -> Outcome:
+async def _import_keys(job: Job) -> Outcome:
     """Copy or move the keys of all databases, each with a journal from which a rerun resumes.
 
     The keys pass through this process. `arrivals` lists those sent, to verify that the target has them.
     """
-    timeout = CALL_TIMEOUT + options.timeout_ms / 1000
-    source = Source(link, timeout, options.batch_keys)
-    target = Target(cluster, timeout)
-    if options.replace or not copy:
-        for each in transfers:
-            await _refuse_shared_keyspace(link, target, each)
-    source_id = (await _read_info(link)).get("run_id", str(link.address))
+    source, target, printer = job.source, job.target, job.printer
+    replace = job.options.replace
+    if replace or not job.copy:
+        for each in job.transfers:
+            await _refuse_shared_keyspace(source, target, each)
     folder = _journal_folder(printer)
+    payloads = PayloadWriter(source, target)
     with open_arrivals(target) as arrivals, ExitStack() as journals:
         importers = []
-        for each in transfers:
-            import_id = f"{source_id}/{each.source}/{each.target}"
-            path = _journal_path(folder, import_id, cluster) if folder else None
+        for each in job.transfers:
+            import_id, path = await _find_journal(job, each, folder)
             journal = journals.enter_context(open_journal(path))
             copier = KeyCopier(
-                source, target, journal, printer, import_id=import_id, replace=options.replace, moves=not copy
+                payloads, journal, printer, import_id=import_id, replace=replace, moves=not job.copy
             )
             importers.append(Importer(each, source, target, journal, copier, arrivals))
             _announce(each, printer)
@@ -229,43 +278,37 @@ async def _import_keys(
                 printer.line(f"Resuming the import that {path} records.")
         try:
             await arrivals.begin()
-            await _copy(importers, link, rules, printer, copy=copy)
-            return await _finish(importers, arrivals, printer, copy=copy)
+            await _copy(job, importers)
+            outcome = await _finish(importers, arrivals, printer, copy=job.copy)
         except CliError as problem:
             raise CliError(str(problem), [*problem.details, _RESUME]) from problem
+    outcome.unsupported = payloads.unsupported
+    return outcome
 
 
-async def _migrate_keys(
-    cluster: Cluster,
-    link: Client,
-    transfers: Sequence[Transfer],
-    rules: CompactionRuleCopier,
-    printer: Printer,
-    options: MigrateOptions,
-    *,
-    copy: bool,
-) -> Outcome:
+async def _migrate_keys(job: Job, link: Client) -> Outcome:
     """Like `_import_keys`, but the source sends the keys itself."""
+    printer = job.printer
     printer.line(f"Using MIGRATE. To carry the keys itself, the tool needs {NEEDED_COMMANDS}.")
-    for each in transfers:
+    for each in job.transfers:
         _announce(each, printer)
+    copy = job.copy
     why_kept = ""
-    if not copy and await may_evict(cluster):
+    if not copy and await may_evict(job.target.cluster):
         copy = True
         why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
-    target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
     title = "Copying" if copy else "Moving"
-    with open_arrivals(target) as arrivals, progress_for(printer, title) as progress:
-        importer = DirectImporter(link, target, arrivals, options, copy=copy)
-        progress.begin(0, sum(each.keys for each in transfers))
+    with open_arrivals(job.target) as arrivals, progress_for(printer, title) as progress:
+        importer = DirectImporter(link, job.target, arrivals, job.options, copy=copy)
+        progress.begin(0, sum(each.keys for each in job.transfers))
         try:
             await arrivals.begin()
-            for each in transfers:
-                await link.select(each.source)
-                found = await read_compaction_rules(link)
+            for each in job.transfers:
+                await job.source.select(each.source)
+                found = await read_compaction_rules(job.source, matching(job.pattern))
                 with printed_if_interrupted(() if copy else found, printer):
-                    conflicts = await importer.send(each.target, progress)
-                    await rules.copy(found, conflicts)
+                    conflicts = await importer.send(each.target, matching(job.pattern), progress)
+                    await job.rules.copy(found, conflicts)
             return Outcome(await arrivals.count(), importer.conflicts, why_kept)
         except CliError as problem:
             raise CliError(str(problem), [*problem.details, _RESUME]) from problem
@@ -276,19 +319,19 @@ def _announce(transfer: Transfer, printer: Printer) -> None:
     printer.line(f"*** Importing {transfer.keys} keys from DB {transfer.source}{into}")
 
 
-async def _refuse_shared_keyspace(link: Client, target: Target, transfer: Transfer) -> None:
+async def _refuse_shared_keyspace(source: Dataset, target: Dataset, transfer: Transfer) -> None:
     """Write a key to the target, and raise if it shows on the source. A proxy can hide a server's run ID."""
-    await link.select(transfer.source)
+    await source.select(transfer.source)
     await target.select(transfer.target)
     probe = b"shoal-import:" + secrets.token_hex(8).encode()
     results = await target.call({probe: [("SET", probe, "", "PX", _PROBE_TTL_MS)]})
-    (ttl,) = await link.call_many([("PTTL", probe)])
+    (ttl,) = (await source.call({probe: [("PTTL", probe)]}))[probe]
     await target.call({probe: [("DEL", probe)]})
     if results[probe] == [b"OK"] and isinstance(ttl, int):
         if ttl >= 0:
             raise _same_server_error(target.cluster)
     elif isinstance(target.cluster, StandaloneGroup):
-        infos = (target.cluster.node.info, await _read_info(link))
+        infos = (target.cluster.node.info, await _read_info(_any_primary(source)))
         if not all("run_id" in info for info in infos):
             raise CliError(
                 f"cannot tell whether {target.cluster.seed} is the source itself; allow SET there and PTTL "
@@ -315,30 +358,46 @@ def _journal_folder(printer: Printer) -> Path | None:
     return folder
 
 
-def _journal_path(folder: Path, import_id: str, cluster: Cluster) -> Path:
-    """Name a journal after one node of the target, so that it is found through any address."""
-    if isinstance(cluster, StandaloneGroup):
-        node_ids = [cluster.node.info.get("run_id", str(cluster.seed))]
-    else:
-        node_ids = sorted(entry.id for entry in cluster.view.nodes[0].view)
-    names = [sha256(f"{import_id}/{node_id}".encode()).hexdigest()[:16] for node_id in node_ids]
-    paths = [folder / f"{name}.sqlite" for name in names]
-    return next(filter(Path.exists, paths), paths[0])
+async def _find_journal(job: Job, transfer: Transfer, folder: Path | None) -> tuple[str, Path | None]:
+    """Return an import's ID and the path of its journal.
+
+    A journal is named after one node of each side, so that it is found through any address. An import with
+    another pattern has its own: a move deletes all keys of its journal.
+    """
+    pattern = "" if job.pattern is None else f"/{job.pattern.hex()}"
+    import_ids = [
+        f"{node_id}/{transfer.source}/{transfer.target}{pattern}"
+        for node_id in await _node_ids(job.source.cluster)
+    ]
+    if folder is None:
+        return import_ids[0], None
+    candidates = []
+    for import_id, node_id in product(import_ids, await _node_ids(job.target.cluster)):
+        name = sha256(f"{import_id}/{node_id}".encode()).hexdigest()[:16]
+        candidates.append((import_id, folder / f"{name}.sqlite"))
+    return next(((import_id, path) for import_id, path in candidates if path.exists()), candidates[0])
 
 
-async def _copy(
-    importers: Sequence[Importer], link: Client, copier: CompactionRuleCopier, printer: Printer, *, copy: bool
-) -> None:
+async def _node_ids(cluster: Cluster) -> list[str]:
+    """Return the IDs of a cluster's nodes, or the run ID of a standalone server."""
+    if isinstance(cluster, (SingleConnection, StandaloneGroup)):
+        info = await _read_info(cluster.connection(str(cluster.seed)))
+        return [info.get("run_id", str(cluster.seed))]
+    return sorted(entry.id for entry in cluster.view.nodes[0].view)
+
+
+async def _copy(job: Job, importers: Sequence[Importer]) -> None:
     """Copy the keys and the compaction rules of all databases."""
-    with progress_for(printer, "Copying" if copy else "Moving") as progress:
+    selection = matching(job.pattern)
+    with progress_for(job.printer, "Copying" if job.copy else "Moving") as progress:
         progress.begin(0, sum(importer.transfer.keys for importer in importers))
         for importer in importers:
-            await importer.send(progress)
+            await importer.send(selection, progress)
     for importer in importers:
-        await importer.confirm(with_replicas=not copy)
+        await importer.confirm(with_replicas=not job.copy)
         importer.list_arrivals()
-        rules = await read_compaction_rules(link)
-        await copier.copy(rules, importer.conflicts)
+        rules = await read_compaction_rules(job.source, selection)
+        await job.rules.copy(rules, importer.conflicts)
         importer.linked = linked_keys(rules)
 
 
@@ -350,7 +409,7 @@ async def _finish(
     why_kept = ""
     if copy:
         for importer in importers:
-            importer.journal.clear()
+            importer.journal.discard()
     elif counts.missing or counts.evicted:
         why_kept = TARGET_IS_FULL
     else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
+from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,34 +17,31 @@ from shoal.cli.backup_files import Snapshot, find_snapshots, has_later_commands,
 from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rules
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError
 from shoal.cli.file_checks import read_header
 from shoal.cli.function_libraries import load_library
-from shoal.cli.migration.arrivals import ArrivalCounts, Arrivals, SentKey, open_arrivals, print_result
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.memory_check import MemoryCheck
-from shoal.cli.migration.source_keys import by_owner
-from shoal.cli.migration.target import Target
-from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.blocking import BlockingClient
-from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
+from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.restore_plan import Contents, Part, Plan, Rank, owned_slots, plan_restore
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries
-from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server, read_formats
+from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server
 from shoal.cli.topology.databases import name_databases
-from shoal.cli.topology.discovery import Cluster, expect_integer, expect_ok
+from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
-from shoal.cli.topology.standalone import StandaloneGroup, open_any
+from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
+from shoal.cli.transfer.arrivals import ArrivalCounts, open_arrivals, print_result
+from shoal.cli.transfer.dataset import Dataset
+from shoal.cli.transfer.key_restorer import KeyRestorer
+from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, parse_handoffs
 
-_BATCH_KEYS = 200
 _SCAN_KEYS = 2000
 _CONFLICTS_NAMED = 10
 _PARTLY_RESTORED = "The backup may be partly restored. Run this again to complete it."
@@ -87,25 +85,28 @@ async def run_restore(
         used = {
             path: await _map_databases(path, keys, choice, cluster, printer) for path, keys in sizes.items()
         }
+        loaded = Dataset(SingleConnection(server.link), "the snapshot", inf, options.batch_keys)
         memory_check = MemoryCheck(cluster, replace=options.replace, may_write=not dry_run)
         if await memory_check.read_limits():
             for part in plan.parts:
                 printer.step(f"Measuring {part.snapshot.path.name}")
-                await _measure(server, part, used[part.snapshot.path], memory_check)
+                await _measure(server, loaded, part, used[part.snapshot.path], memory_check)
         memory_check.require(printer, force=force)
-        target = Target(cluster, CALL_TIMEOUT + options.timeout_ms / 1000)
+        target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
         with open_arrivals(target) as arrivals:
-            restorer = Restorer(target, arrivals, printer, options, plan.overlap, dry_run=dry_run)
+            keys = KeyRestorer(loaded, target, arrivals, replace=options.replace, dry_run=dry_run)
+            restorer = Restorer(keys, printer, options, plan.overlap, dry_run=dry_run)
             await arrivals.begin()
             try:
                 for part in plan.parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
                     await restorer.restore(server, part, used[part.snapshot.path], choice)
-                counts = ArrivalCounts(held=restorer.restored) if dry_run else await arrivals.count()
+                await keys.confirm()
+                counts = ArrivalCounts(held=keys.restored) if dry_run else await arrivals.count()
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
-    _report_disputed(restorer.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
+    _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
     _summarize(restorer, counts, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
 
@@ -147,11 +148,16 @@ def _only_database(
 
 
 async def _measure(
-    server: SnapshotServer, part: Part, databases: Mapping[int, int], memory_check: MemoryCheck
+    server: SnapshotServer,
+    loaded: Dataset,
+    part: Part,
+    databases: Mapping[int, int],
+    memory_check: MemoryCheck,
 ) -> None:
     await server.load(part.snapshot.path)
     for index, into in databases.items():
-        await memory_check.measure(server.link, index, _slots_in(index, part.slots), into=into)
+        await loaded.select(index)
+        await memory_check.measure(loaded, into, _slots_in(index, part.slots))
 
 
 def _require_writable(cluster: Cluster, printer: Printer) -> None:
@@ -198,7 +204,7 @@ def _report_disputed(keys: Sequence[bytes], printer: Printer, *, knows_owners: b
 def _summarize(
     restorer: Restorer, counts: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
 ) -> None:
-    keys = list(map(text_of, restorer.conflicts))
+    keys = list(map(text_of, restorer.keys.conflicts))
     libraries = sorted(restorer.conflicting_libraries)
     for kind, names in (("key", keys), ("function library", libraries)):
         differing = f"{count(len(names), kind)} with another value than in the backup"
@@ -210,12 +216,14 @@ def _summarize(
                 f"{'Would keep' if dry_run else 'Kept'} {differing}, such as {some}; "
                 "run again with --replace to overwrite them"
             )
+    restorer.keys.unsupported.report(printer)
     restorer.rules.report(printer)
     counts.report(printer)
     total = counts.held + (len(keys) if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"
     print_result(printer, f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
-    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **counts.fields()})
+    fields = counts.fields() | restorer.keys.unsupported.fields()
+    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **fields})
 
 
 async def _check_file(
@@ -271,31 +279,16 @@ class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
     def __init__(
-        self,
-        target: Target,
-        arrivals: Arrivals,
-        printer: Printer,
-        options: MigrateOptions,
-        overlap: int,
-        *,
-        dry_run: bool,
+        self, keys: KeyRestorer, printer: Printer, options: MigrateOptions, overlap: int, *, dry_run: bool
     ) -> None:
-        self._arrivals = arrivals
+        self.keys = keys
         self._dry_run = dry_run
-        self._target = target
-        self._cluster = target.cluster
+        self._cluster = keys.target.cluster
         self._options = options
-        self._replace = ("REPLACE",) if options.replace else ()
-        self._formats: dict[str, Command] = {}
         self._overlap = overlap
-        self._seen: set[tuple[int, bytes]] = set()
-        """The restored keys of the slots in `overlap`, with their databases."""
-        self.disputed: list[bytes] = []
-        self.restored = 0
-        self.conflicts: list[bytes] = []
         self.conflicting_libraries: set[str] = set()
-        self.rules = CompactionRuleCopier(target.cluster)
-        self.indexes = IndexCopier(target.cluster, printer, replace=options.replace, dry_run=dry_run)
+        self.rules = CompactionRuleCopier(self._cluster)
+        self.indexes = IndexCopier(self._cluster, printer, replace=options.replace, dry_run=dry_run)
 
     async def restore(
         self, server: SnapshotServer, part: Part, databases: Mapping[int, int], choice: DatabasePair | None
@@ -314,12 +307,11 @@ class Restorer:
         for index, into in databases.items():
             if index and not _slots_in(index, slots):
                 continue
-            server.client.call("SELECT", index)
-            await link.select(index)
-            await self._target.select(into)
-            await self._copy_keys(server.client, link, DatabasePair(index, into), _slots_in(index, slots))
+            await self.keys.source.select(index)
+            await self.keys.target.select(into)
+            await self.keys.restore(_slots_in(index, slots), _slots_in(index, self._overlap))
             if not self._dry_run:
-                await self._copy_split_rules(link)
+                await self._copy_split_rules()
 
     async def _copy_indexes(self, source: Client, slots: int, choice: DatabasePair | None) -> None:
         whole = [each for each in await databases_with_definitions(source) if _slots_in(each, slots)]
@@ -331,88 +323,11 @@ class Restorer:
             await self.indexes.copy(await read_definitions(source), into)
             await self.indexes.copy_dictionaries(source, into)
 
-    async def _copy_split_rules(self, source: Client) -> None:
+    async def _copy_split_rules(self) -> None:
         """Recreate the compaction rules that span two slots. The DUMP payloads carry all others."""
-        rules = await read_compaction_rules(source)
+        rules = await read_compaction_rules(self.keys.source)
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
-        await self.rules.copy(split, set(self.conflicts))
-
-    async def _copy_keys(
-        self, source: BlockingClient, link: Client, database: DatabasePair, slots: int
-    ) -> None:
-        """Copy the selected database's keys in `slots`, dumped in the format that each owner reads."""
-        owners = self._cluster.key_owners()
-        for keys in source.scan("COUNT", self._options.batch_keys or _BATCH_KEYS):
-            for owner, names in by_owner(keys, owners, slots).items():
-                target = self._cluster.key_connection(owner)
-                if owner not in self._formats:
-                    self._formats[owner] = await read_formats(self._cluster.connection(owner))
-                source.call("CONFIG", "SET", *self._formats[owner])
-                repeated = [key for key in names if (database.target, key) in self._seen]
-                if repeated:
-                    await self._resolve_repeated(source, link, target, repeated)
-                    names = [key for key in names if (database.target, key) not in self._seen]
-                sent = await self._send(link, target, self._dump(source, names))
-                self.restored += len(sent)
-                self._arrivals.add(database.target, sent)
-                self._remember(database, sent)
-
-    def _remember(self, database: DatabasePair, keys: Sequence[SentKey]) -> None:
-        """Remember the restored keys that a later snapshot may have too."""
-        if overlap := _slots_in(database.source, self._overlap):
-            self._seen.update((database.target, key) for key, _ in keys if overlap >> key_slot(key) & 1)
-
-    async def _resolve_repeated(
-        self, source: BlockingClient, link: Client, target: Client, keys: Sequence[bytes]
-    ) -> None:
-        """Record the keys whose value differs from an earlier snapshot's. With `--replace`, this one wins."""
-        if self._dry_run:
-            return  # the target does not have the earlier value to compare with
-        self.disputed += await find_differing(link, target, keys)
-        if self._options.replace:
-            await self._send(link, target, self._dump(source, keys))
-
-    def _dump(self, source: BlockingClient, keys: Sequence[bytes]) -> dict[SentKey, bytes]:
-        """Return the payload of each key."""
-        payloads: dict[SentKey, bytes] = {}
-        source.send(*((name, key) for key in keys for name in ("PEXPIRETIME", "DUMP")))
-        for key in keys:
-            expiry_ms = int(source.receive().checked().data)
-            payload = source.receive().checked().data
-            if payload:  # otherwise it has just expired
-                payloads[SentKey(key, max(expiry_ms, 0))] = payload
-        return payloads
-
-    async def _send(self, source: Client, target: Client, payloads: dict[SentKey, bytes]) -> list[SentKey]:
-        """RESTORE the keys, record conflicts, and return the keys that now have the backup's value."""
-        commands: dict[bytes, Command] = {
-            sent.key: ("RESTORE", sent.key, sent.expiry_ms, payload, "ABSTTL", *self._replace)
-            for sent, payload in payloads.items()
-        }
-        if self._dry_run:
-            existing = await self._find_existing(target, commands)
-        else:
-            existing = await self._write(target, commands)
-        differing = dict.fromkeys(await find_differing(source, target, existing))
-        self.conflicts += differing
-        return [sent for sent in payloads if sent.key not in differing]
-
-    async def _find_existing(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
-        replies = await target.call_many([("EXISTS", key) for key in commands])
-        return [
-            key for key, reply in zip(commands, replies, strict=True) if expect_integer(reply, "comparing")
-        ]
-
-    async def _write(self, target: Client, commands: dict[bytes, Command]) -> list[bytes]:
-        """Send the RESTORE commands, and return the keys that were refused because they exist."""
-        replies = await target.call_many(list(commands.values()), timeout=self._options.timeout_ms / 1000)
-        existing = []
-        for key, reply in zip(commands, replies, strict=True):
-            if isinstance(reply, ReplyError) and reply.code == "BUSYKEY":
-                existing.append(key)
-            else:
-                expect_ok(reply, f"restoring {text_of(key)} on {target.address}")
-        return existing
+        await self.rules.copy(split, set(self.keys.conflicts))
 
     async def _copy_libraries(self, source: Client) -> None:
         replace = self._options.replace

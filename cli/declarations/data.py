@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from argparse import ArgumentParser, Namespace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import natural, one_server, path_name
+from shoal.cli.console.argument_values import natural, one_server, path_name, positive
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work
@@ -22,13 +23,48 @@ def _add_force(parser: ArgumentParser) -> None:
     parser.add_argument("--force", action="store_true", help="go on even if the keys seem not to fit")
 
 
+def _add_match(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--match",
+        type=os.fsencode,
+        metavar="PATTERN",
+        help="only the keys that match this pattern, as in SCAN",
+    )
+
+
+def _other_login(options: Namespace, name: str, first: Credentials) -> Credentials:
+    """Build the login for a second server, from the URL in `options.NAME` and the options `--NAME-...`.
+
+    It shares the TLS settings of the first, unless it has its own. It never gets the first one's password.
+    """
+    from shoal.cli.network.client import Credentials
+    from shoal.cli.network.tls import TlsOptions
+
+    given = vars(options)
+    url = given[name]
+    (address,) = url.addresses
+    if given[f"{name}_no_tls"] and url.tls:
+        raise CliError(f"the URL of {address} asks for TLS; leave out --{name}-no-tls")
+    tls = first.tls or (TlsOptions() if url.tls else None)
+    if files := url.tls_files:
+        tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
+    password = ask_password(f" of {address}") if given[f"{name}_askpass"] else given[f"{name}_pass"]
+    return Credentials(
+        given[f"{name}_user"] or url.user,
+        password or url.password,
+        options=f"--{name}-pass (and --{name}-user)",
+        tls=None if given[f"{name}_no_tls"] else tls,
+    )
+
+
 class Import(Command):
     name = "import"
     reads_database = True
-    summary = "move or copy the keys of a standalone server into a cluster or another server"
+    summary = "move or copy the keys of a server or a cluster into another one"
     examples = (
         "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
         "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
+        "  shoal import 7000 --from STAGING:7000 --copy --match 'user:*'    copies a part of a cluster\n"
         "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
         "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
         "Function libraries and search indexes are copied.\n"
@@ -45,7 +81,7 @@ class Import(Command):
             type=one_server,
             required=True,
             metavar="HOST:PORT",
-            help="the server with the keys; a URL with a number means only that database",
+            help="the server or any node with the keys; a number in a URL means only that database",
         )
         add_option(parser, "from-user", help="user name for the source server")
         add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
@@ -56,28 +92,15 @@ class Import(Command):
             help="reach the source without TLS, though the target has it",
         )
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        _add_match(parser)
         _add_force(parser)
         add_transfer_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.import_keys import run_import
-        from shoal.cli.network.client import Credentials
-        from shoal.cli.network.tls import TlsOptions
 
         url = getattr(options, "from")
         (source,) = url.addresses
-        if options.from_no_tls and url.tls:
-            raise CliError("the URL in --from asks for TLS; leave out --from-no-tls")
-        tls = credentials.tls or (TlsOptions() if url.tls else None)
-        if files := url.tls_files:
-            tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
-        password = ask_password(f" of {source}") if options.from_askpass else options.from_pass
-        login = Credentials(
-            options.from_user or url.user,
-            password or url.password,
-            options="--from-pass (and --from-user)",
-            tls=None if options.from_no_tls else tls,
-        )
         return partial(
             run_import,
             options.seed,
@@ -85,12 +108,46 @@ class Import(Command):
             printer,
             migrate_options(options),
             source=source,
-            source_credentials=login,
+            source_credentials=_other_login(options, "from", credentials),
             source_database=url.database,
             target_database=options.database,
+            pattern=options.match,
             copy=options.copy,
             force=options.force,
         )
+
+
+class Compare(Command):
+    name = "compare"
+    reads_database = True
+    summary = "compare the keys of two servers or clusters; exit status 1 if they differ"
+    examples = (
+        "  shoal compare OLD:6379 7000                   compares all databases\n"
+        "  shoal compare redis://OLD/0 redis://NEW/1 --match 'user:*'\n"
+        "  shoal compare rediss://ada:PASSWORD@OLD:6380 7000 --b-no-tls\n"
+        "Checks that each key is on both sides, with the same type, value and TTL. It changes nothing.\n"
+        "The first address is A, and -a and --user are its login. Both sides may be in use meanwhile."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser, alone=False)
+        parser.add_argument("b", type=one_server, metavar="B", help="the other server, or any of its nodes")
+        parser.add_argument("--b-user", metavar="USER", help="user name for B")
+        parser.add_argument("--b-pass", metavar="PASSWORD", help="password for B")
+        parser.add_argument("--b-askpass", action="store_true", help="ask for that password on the terminal")
+        parser.add_argument("--b-no-tls", action="store_true", help="reach B without TLS, though A has it")
+        _add_match(parser)
+        parser.add_argument(
+            "--timeout", type=positive, default=60000, metavar="MS",
+            help="milliseconds one read or one outage may take (default 60000)",
+        )  # fmt: skip
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.compare import Side, run_compare
+
+        a = Side(options.seed, credentials, options.database)
+        b = Side(options.b.addresses[0], _other_login(options, "b", credentials), options.b.database)
+        return partial(run_compare, a, b, printer, pattern=options.match, timeout_ms=options.timeout)
 
 
 class Backup(Command):

@@ -5,11 +5,7 @@
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
 - value_comparison.py, module_payloads.py: keys that exist on both nodes.
-- importer.py: the steps of `shoal import`. key_copier.py decides about each key, and key_writer.py writes it.
-- source_keys.py, source_deletion.py, target.py, large_values.py: the two ends of an import.
-- journal.py, fingerprints.py: what an import has copied.
-- direct_import.py: an import with MIGRATE, for users with few permissions.
-- capacity.py, memory_check.py, arrivals.py: whether slots or keys will fit, and which keys arrived.
+- capacity.py: whether slots will fit on their target.
 - replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.

@@ -32,9 +32,10 @@ class ProgressDisplay(Protocol):
 class PlainProgress:
     """Prints a line for each group of slots moved, and the progress within a group that takes long."""
 
-    def __init__(self, printer: Printer, verb: str) -> None:
+    def __init__(self, printer: Printer, verb: str, past_verb: str = "Copied") -> None:
         self._printer = printer
         self._verb = verb
+        self._past_verb = past_verb
         self._started = time.monotonic()
         self._printed = self._started
         self._keys = 0
@@ -53,9 +54,8 @@ class PlainProgress:
         if now - self._printed >= _REPORT_EVERY_SECONDS and self._keys > 0 and self._bytes > 0:
             self._printed = now
             left = (now - self._started) * max(self._all_keys - self._keys, 0) / self._keys
-            self._printer.line(
-                f"Copied {self._keys}/{self._all_keys} keys{_size(self._bytes)}, about {left:.0f} s left"
-            )
+            done = f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}"
+            self._printer.line(f"{self._past_verb} {done}, about {left:.0f} s left")
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
         ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
@@ -160,8 +160,8 @@ def _size(size: int) -> str:
     return f", {size / 1e6:.1f} MB" if size else ""
 
 
-def progress_for(printer: Printer, verb: str = "Moving") -> ProgressDisplay:
+def progress_for(printer: Printer, verb: str = "Moving", past_verb: str = "Copied") -> ProgressDisplay:
     """Return a bar for a terminal, and plain lines otherwise."""
     if printer.is_terminal and not printer.as_json:
         return BarProgress(printer)
-    return PlainProgress(printer, verb)
+    return PlainProgress(printer, verb, past_verb)

@@ -98,18 +98,18 @@ async def _lengths(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[in
     """Return each value's length, or None if it is too long. The length of an unknown type is 1."""
     replies = await call_asking(node, [(length_command(kind), key) for key, kind in keys])
     return [
-        reply if isinstance(reply, int) and reply <= _reader_for(kind).longest else None
+        reply if isinstance(reply, int) and reply <= reader_for(kind).longest else None
         for reply, (_, kind) in zip(replies, keys, strict=True)
     ]
 
 
 async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
     """Read the values in a canonical form. A malformed reply compares unequal to everything."""
-    replies = await call_asking(node, [_reader_for(kind).command(key) for key, kind in keys])
+    replies = await call_asking(node, [reader_for(kind).command(key) for key, kind in keys])
     contents: list[object] = []
     for (_, kind), reply in zip(keys, replies, strict=True):
         try:
-            contents.append(_reader_for(kind).normalize(reply))
+            contents.append(reader_for(kind).normalize(reply))
         except (KeyError, TypeError, ValueError):
             contents.append(object())
     return contents
@@ -198,7 +198,7 @@ def _payload(reply: Reply) -> object:
     return module_digest(reply) or reply
 
 
-class _TypeReader(NamedTuple):
+class TypeReader(NamedTuple):
     """How to read a whole value of one type."""
 
     length_command: str
@@ -209,26 +209,26 @@ class _TypeReader(NamedTuple):
 
 
 _READERS = {
-    b"string": _TypeReader("STRLEN", _LIMITS.bulk, lambda key: ("GET", key)),
-    b"list": _TypeReader("LLEN", _LIMITS.elements, lambda key: ("LRANGE", key, 0, -1)),
-    b"set": _TypeReader("SCARD", _LIMITS.elements, lambda key: ("SMEMBERS", key), _members),
-    b"hash": _TypeReader("HLEN", _LIMITS.elements // 2, lambda key: ("HGETALL", key), _pairs),
-    b"zset": _TypeReader(
+    b"string": TypeReader("STRLEN", _LIMITS.bulk, lambda key: ("GET", key)),
+    b"list": TypeReader("LLEN", _LIMITS.elements, lambda key: ("LRANGE", key, 0, -1)),
+    b"set": TypeReader("SCARD", _LIMITS.elements, lambda key: ("SMEMBERS", key), _members),
+    b"hash": TypeReader("HLEN", _LIMITS.elements // 2, lambda key: ("HGETALL", key), _pairs),
+    b"zset": TypeReader(
         "ZCARD", _LIMITS.elements // 2, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores
     ),
-    b"array": _TypeReader("ARCOUNT", _LIMITS.elements // 3, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
-    b"stream": _TypeReader(
+    b"array": TypeReader("ARCOUNT", _LIMITS.elements // 3, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
+    b"stream": TypeReader(
         "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
     ),
 }
-_ANY_TYPE = _TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
+_ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
 """For the other types, such as a module's."""
 
 
 def length_command(kind: Reply) -> str:
     """Return the command that counts the elements of a value, given the reply to TYPE."""
-    return _reader_for(kind).length_command
+    return reader_for(kind).length_command
 
 
-def _reader_for(kind: Reply) -> _TypeReader:
+def reader_for(kind: Reply) -> TypeReader:
     return _READERS.get(kind, _ANY_TYPE) if isinstance(kind, bytes) else _ANY_TYPE

@@ -127,6 +127,23 @@ class StandaloneGroup(Cluster):
         return Unreachable(standalone_entry(listed.address, self.seed), reason, listed.address)
 
 
+class SingleConnection(Cluster):
+    """Whatever server is behind an open connection, seen as the owner of all keys. It never reconnects."""
+
+    def __init__(self, link: Client) -> None:
+        super().__init__(link.address, Credentials())
+        self.link = link
+        entry = standalone_entry(link.address, None)
+        self._connections[entry.id] = link
+        self.view = Topology(link.address, (LiveNode(entry, link.address, 0, (entry,)),))
+
+    async def load(self) -> Topology:
+        return self.view
+
+    async def select(self, database: int) -> None:
+        await self.link.select(database)
+
+
 async def find_standalone(address: Address, credentials: Credentials) -> StandaloneNode | None:
     async with connected(address, credentials) as link:
         return await read_standalone(link)

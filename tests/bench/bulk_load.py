@@ -23,12 +23,8 @@ TOOL = (sys.executable, "-m", "shoal.cli.main")
 POLL_SECONDS = 0.01
 
 
-def measure(
-    title: str, command: Sequence[object], nodes: Sequence[Node], keys: int, stdin: Path = Path(os.devnull)
-) -> None:
-    """Run a command that loads `keys` keys into the emptied nodes, and print its row."""
-    for node in nodes:
-        node.ask("FLUSHALL")
+def run_measured(command: Sequence[object], stdin: Path) -> tuple[float, int]:
+    """Run a command that must succeed, and return its seconds and its peak memory in megabytes."""
     peak_kb = 0
     began = time.monotonic()
     with (
@@ -40,11 +36,22 @@ def measure(
             if found := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text()):
                 peak_kb = int(found[1])
             time.sleep(POLL_SECONDS)
-    seconds = time.monotonic() - began
+    if process.returncode:
+        raise SystemExit(f"{process.args} exited with {process.returncode}")
+    return time.monotonic() - began, peak_kb // 1024
+
+
+def measure(
+    title: str, command: Sequence[object], nodes: Sequence[Node], keys: int, stdin: Path = Path(os.devnull)
+) -> None:
+    """Run a command that loads `keys` keys into the emptied nodes, and print its row."""
+    for node in nodes:
+        node.ask("FLUSHALL")
+    seconds, peak_mb = run_measured(command, stdin)
     loaded = sum(node.ask("DBSIZE") for node in nodes)
-    if process.returncode or loaded != keys:
-        raise SystemExit(f"{title} loaded {loaded} of {keys} keys, and exited with {process.returncode}")
-    cells = (title, len(nodes), f"{keys:,}", f"{seconds:.1f}", f"{keys / seconds:,.0f}", peak_kb // 1024)
+    if loaded != keys:
+        raise SystemExit(f"{title} loaded {loaded} of {keys} keys")
+    cells = (title, len(nodes), f"{keys:,}", f"{seconds:.1f}", f"{keys / seconds:,.0f}", peak_mb)
     print("|", " | ".join(map(str, cells)), "|", flush=True)
 
 

@@ -15,7 +15,7 @@ COMMANDS = sorted(PARSER._known.keys() - WITHOUT_A_NODE - (OF_RUNS - {"partition
 LINES = {
     "add-node": "7006 {}", "why": "cluster {}", "del-node": "{} 7006", "set-timeout": "{} 1000",
     "backup": "{} folder", "restore": "{} folder", "call": "{} SET -p 1", "cli": "{} SET -p 1",
-    "import": "{} --from 6379", "up": "{} -- --maxmemory 1mb", "failover": "{} 7006",
+    "import": "{} --from 6379", "up": "{} -- --maxmemory 1mb", "failover": "{} 7006", "compare": "{} 7006",
 }  # fmt: skip
 
 

@@ -149,9 +149,7 @@ def test_a_cluster_is_not_imported_into_itself_even_without_config_get(cluster):
     plain(entry).execute_command("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-config")
     for source in (entry, url(entry, 1), f"redis://app:pw@{HOST}:{entry}/1"):
         for target in (cluster.port, url(entry, 1), url(entry, 2)):
-            assert "is the plain port of a cluster" in refusal(
-                "import", target, "--from", source, "--replace"
-            )
+            assert "is the source itself" in refusal("import", target, "--from", source, "--replace")
     assert contents(cluster) == FILLED
 
 
@@ -165,6 +163,7 @@ FOR_ONE_DATABASE = {
     "why": "key URL",
     "restore": "URL backup",
     "import": "URL --from 1",
+    "compare": "URL 1",
 }
 FOR_ALL_DATABASES = {
     **dict.fromkeys(

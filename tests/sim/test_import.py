@@ -9,10 +9,10 @@ import pytest
 
 from shoal.cli.commands import import_keys
 from shoal.cli.errors import CliError
-from shoal.cli.migration import large_values, source_keys
-from shoal.cli.migration.importer import Importer
-from shoal.cli.migration.journal import open_journal
 from shoal.cli.network.client import Client
+from shoal.cli.transfer import dataset, large_values
+from shoal.cli.transfer.importer import Importer
+from shoal.cli.transfer.journal import open_journal
 from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PLAIN_PORT, PORT, Node
@@ -52,7 +52,6 @@ class Scene:
         self.node.start()
         self.source("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         cluster.run(3000)
-        monkeypatch.setattr(import_keys, "_refuse_cluster_as_source", AsyncMock())
         cluster.network.cut([self.node.host], [node.host for node in cluster.nodes])
         self.source("MSET", *(word for key in KEYS for word in (key, "old")))
         self.forbid("-migrate")
@@ -134,8 +133,8 @@ def scene(monkeypatch):
 
 @pytest.fixture
 def small_limits(monkeypatch):
-    monkeypatch.setattr(source_keys, "_BATCH_BYTES", 2000)
-    monkeypatch.setattr(source_keys, "_LARGE_BYTES", 2000)
+    monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)
+    monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
     monkeypatch.setattr(large_values, "_CHUNK_BYTES", 500)
 
 
@@ -194,7 +193,8 @@ def test_a_hot_key_stays_and_is_no_conflict_in_the_next_run(scene):
     assert (scene.source("DBSIZE"), scene.target("GET", "key:0")) == (0, "old++++")
 
 
-def test_a_server_that_was_not_recognized_by_its_run_id_is_not_moved_into_itself(scene):
+def test_a_server_that_was_not_recognized_by_its_run_id_is_not_moved_into_itself(scene, monkeypatch):
+    monkeypatch.setattr(import_keys, "_refuse_same_process", AsyncMock())
     with pytest.raises(CliError, match="is the source itself"):
         scene.run(first=scene.node)
     assert scene.source("DBSIZE") == len(KEYS)

@@ -40,6 +40,8 @@ class KnownError(Enum):
     NOT_A_PRIMARY = r"only with masters"
     ALREADY_OWNER = r"already the owner"
     SLOT_HAS_KEYS = r"still hold keys"
+    PAYLOAD_VERSION = r"^ERR DUMP payload version"
+    PAYLOAD_FORMAT = r"^ERR (Bad data format|Unsupported)"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
     # Earlier releases of Shoal match these too, so their wording cannot change.

@@ -132,14 +132,11 @@ def test_a_source_in_use_loses_nothing(made: Started) -> None:
     assert {key: found.get(key) for key in written} == {key: key for key in written}
 
 
-def test_import_refuses_a_node_of_a_cluster(made: Started) -> None:
+def test_import_refuses_another_node_of_the_target(made: Started) -> None:
     addresses, _ = made
     refused = shoal("import", addresses[0], "--from", addresses[1])
     assert refused.status == 1
-    assert (
-        refused.err
-        == "[ERR] The source node should not be a cluster node. Name a standalone server in --from.\n"
-    )
+    assert refused.err == f"[ERR] {addresses[0]} is the source itself; name another server as the target\n"
 
 
 def test_passwords_of_source_and_cluster_may_differ(nodes: Nodes) -> None:

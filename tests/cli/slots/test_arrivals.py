@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 import pytest
 import trio
 
-from shoal.cli.migration import direct_import, importer, key_copier
-from shoal.cli.migration.arrivals import Arrivals
 from shoal.cli.migration.key_mover import migrate_command
-from shoal.cli.migration.value_comparison import compare_values
 from shoal.cli.network.addresses import Address
+from shoal.cli.transfer import direct_import, importer
+from shoal.cli.transfer.arrivals import Arrivals
+from shoal.cli.transfer.comparison import Comparison
 from tests.cli.conftest import Outcome, client, shoal
 from tests.peers import REDIS7_SERVER, needs
 from tests.ports import HOST
@@ -155,16 +155,17 @@ def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkey
 
 def test_a_repeated_import_compares_the_keys_in_batches(source, target, monkeypatch):
     comparisons = []
+    find_doubtful = Comparison.find_doubtful
 
     async def compare(*arguments):
         comparisons.append(arguments)
-        return await compare_values(*arguments)
+        return await find_doubtful(*arguments)
 
     fill(source)
     fill(target)
-    monkeypatch.setattr(key_copier, "compare_values", compare)
+    monkeypatch.setattr(Comparison, "find_doubtful", compare)
     assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
-    assert len(comparisons) < 10
+    assert 0 < len(comparisons) < 10
 
 
 def test_a_move_deletes_nothing_when_the_target_becomes_a_cache(source, target, monkeypatch):
@@ -356,9 +357,11 @@ def test_tables_that_are_read_or_written_meanwhile_leave_the_source(target, tmp_
         redis.ask("SADD", "written", "new")
         redis.ask("EXPIRE", "lasting", 200_000)
 
-    async def compare_and_write(*arguments):
-        outcomes = await compare_values(*arguments)
-        if b"late" in outcomes:
+    compare_keys = Comparison.compare_keys
+
+    async def compare_and_write(comparison, keys):
+        outcomes = await compare_keys(comparison, keys)
+        if b"late" in keys:
             redis.ask("SADD", "late", "new")
         return outcomes
 
@@ -369,7 +372,7 @@ def test_tables_that_are_read_or_written_meanwhile_leave_the_source(target, tmp_
         redis.ask("EXPIRE", "lasting", 100_000)
         limit(target, "10mb")
         before(monkeypatch, importer.Importer, "delete_copied", use)
-        monkeypatch.setattr(key_copier, "compare_values", compare_and_write)
+        monkeypatch.setattr(Comparison, "compare_keys", compare_and_write)
         assert (move(redis, target, "--pipeline", "10").status, sizes(redis, target)) == (0, [0, 5])
         assert [target.ask("SISMEMBER", key, "new") for key in ("written", "late")] == [1, 1]
         assert target.ask("TTL", "lasting") > 150_000

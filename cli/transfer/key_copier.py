@@ -22,16 +22,17 @@ from hashlib import sha256
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.conflicts import hash_tag
-from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint, payload_digest
-from shoal.cli.migration.journal import Entry, Journal
-from shoal.cli.migration.key_writer import KeyWriter, read_fingerprint
-from shoal.cli.migration.large_values import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader, stage
-from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.source_keys import Source, Value
-from shoal.cli.migration.target import Failures, Target, temporary_error
-from shoal.cli.migration.value_comparison import compare_values
-from shoal.cli.network.client import Client, Command
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
+from shoal.cli.transfer.comparison import Comparison, Kind
+from shoal.cli.transfer.dataset import Batch, Value
+from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, payload_digest
+from shoal.cli.transfer.journal import Entry, Journal
+from shoal.cli.transfer.key_writer import KeyWriter, read_fingerprint
+from shoal.cli.transfer.large_values import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader, stage
+from shoal.cli.transfer.payload_writer import PayloadWriter
+from shoal.cli.transfer.request_limits import RequestTooLargeError
 
 _STAGING_ATTEMPTS = 3
 _ORPHANS_NAMED = 10
@@ -60,15 +61,15 @@ class Orphans:
 
 
 class KeyCopier:
-    """Copies keys from the source to the target.
+    """The sink of `shoal import`.
 
-    Both sides must have the database selected. Each key ends up in the journal or in `conflicts`.
+    Both sides must have the database selected. Each key that the target can hold ends up in the journal or
+    in `conflicts`.
     """
 
     def __init__(
         self,
-        source: Source,
-        target: Target,
+        payloads: PayloadWriter,
         journal: Journal,
         printer: Printer,
         *,
@@ -76,36 +77,46 @@ class KeyCopier:
         replace: bool,
         moves: bool,
     ) -> None:
-        self._source = source
-        self._target = target
+        self._source = payloads.source
+        self._target = payloads.target
         self._journal = journal
         self._printer = printer
         self._import_id = import_id
         self._replace = replace
         self._moves = moves
-        self._writer = KeyWriter(source, target, journal)
+        self._writer = KeyWriter(payloads, journal)
+        self._comparison = Comparison(self._source, self._target)
         self.conflicts: set[bytes] = set()
         self.orphans = Orphans()
 
-    async def copy(self, keys: Sequence[bytes], progress: ProgressDisplay | None = None) -> None:
-        """Copy these keys: small ones in batches, and large ones in chunks."""
-        # SCAN may return a key twice.
-        batches = await self._source.split([key for key in keys if key not in self.conflicts])
-        for batch in batches.small:
-            size = await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch))
-            if progress:
-                progress.keys(len(batch), size)
-        for key in batches.large:
-            await self._copy_large(key)
-            if progress:
-                progress.keys(1)
+    async def send(self, batch: Batch) -> Batch:
+        """Create the keys that the target lacks, and return the others."""
+        return await with_grace_period(GRACE_SECONDS, partial(self._create, batch.without(self.conflicts)))
 
-    async def _copy_batch(self, keys: Sequence[bytes]) -> int:
-        """Copy keys as DUMP payloads, and return the size of those."""
-        values = await self._source.dump(keys)
+    async def resolve(self, batch: Batch) -> None:
+        await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch.keys, batch))
+
+    async def copy_again(self, keys: Sequence[bytes]) -> None:
+        """Copy keys of the journal, which may have changed or gone on either side."""
+        groups = await self._source.split(keys)
+        for group in groups.small:
+            batch = await self._source.dump(group)
+            await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, group, batch))
+        for key in groups.large:
+            await self.send_large(key)
+
+    async def _create(self, batch: Batch) -> Batch:
+        (exists,) = await self._target.call_each(batch.keys, b"EXISTS")
+        others = [key for key, reply in exists.items() if reply != 0]
+        others += await self._writer.write(batch.without(others), replace=self._replace, is_created=True)
+        return batch.only(others)
+
+    async def _copy_batch(self, keys: Sequence[bytes], batch: Batch) -> None:
+        """Apply this module's rules to keys. `batch` has those that the source still has."""
+        values = batch.values()
         present = await self._find_present(keys)
-        entries = self._journal.find(list(present))
-        self._forget(set(keys) - {value.key for value in values}, entries)
+        entries = {key: entry for key, entry in self._journal.find(keys).items() if key in present}
+        self._forget(set(keys) - batch.payloads.keys(), entries)
         intact = await self._find_intact(values, entries)
         absent: list[Value] = []
         replaced: list[Value] = []
@@ -122,19 +133,19 @@ class KeyCopier:
             else:
                 doubtful.append(value)
         self._journal.put(arrived)
-        doubtful += await self._writer.write(absent, replace=self._replace, is_created=True)
-        await self._writer.write(replaced, replace=True, is_created=False)
+        existing = await self._writer.write(Batch.of(absent), replace=self._replace, is_created=True)
+        doubtful += batch.only(existing).values()
+        await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
         for value in await self._adopt_equal(doubtful, entries):
             await self._update(value, entries.get(value.key))
-        return sum(len(value.payload) for value in values)
 
     async def _find_present(self, keys: Sequence[bytes]) -> set[bytes]:
-        results = await self._target.call({key: [(b"EXISTS", key)] for key in keys})
-        return {key for key, (reply,) in results.items() if reply == 1}
+        (exists,) = await self._target.call_each(keys, b"EXISTS")
+        return {key for key, reply in exists.items() if reply == 1}
 
     def _forget(self, gone: set[bytes], copies: Mapping[bytes, Entry]) -> None:
         """Drop the keys that have left the source from the journal, and note those that the target keeps."""
-        now_ms = self._source.now_ms() + self._source.tolerance_ms
+        now_ms = self._source.clock.now_ms() + self._source.clock.tolerance_ms
         for key in sorted(gone & copies.keys()):
             has_expired = 0 < copies[key].source.expiry_ms <= now_ms
             if not has_expired:
@@ -169,39 +180,22 @@ class KeyCopier:
     async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
         """Record the keys that are equal on both sides, and return those that differ."""
         incarnations = self._target.incarnations
-        is_equal = await self._compare([value.key for value in values])
+        doubtful = await self._comparison.find_doubtful(Batch.of(values))
+        differences = await self._comparison.compare_keys(doubtful)
         # A key that has just vanished on one side is left unconfirmed, so that it is tried again.
-        self._journal.put(Entry(value.key, UNKNOWN, UNKNOWN) for value in values if value.key not in is_equal)
-        equal = [value for value in values if is_equal.get(value.key)]
-        await self._copy_expiries(equal, entries)
-        # The comparison has read the source again. If the key has changed, we do not know what it saw.
-        again = await self._source.dump([value.key for value in equal])
-        digests = {value.key: value.fingerprint.digest for value in again}
-        for index, value in enumerate(equal):
-            if digests.get(value.key) != value.fingerprint.digest:
-                equal[index] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
-        await self._writer.adopt(equal, incarnations)
-        return [value for value in values if is_equal.get(value.key) is False]
-
-    async def _compare(self, keys: Sequence[bytes]) -> dict[bytes, bool]:
-        """Return whether each key is equal on both sides. Keys on only one side are left out."""
-        is_equal: dict[bytes, bool] = {}
-
-        async def compare(link: Client, names: Sequence[bytes]) -> Failures:
-            outcomes = await compare_values(self._source.link, link, names)
-            # A redirect looks like a difference, so check that the node still serves those keys.
-            unequal = [key for key in names if not outcomes.get(key)]
-            replies = await link.call_many([("EXISTS", key) for key in unequal])
-            failures: Failures = {}
-            for key, reply in zip(unequal, replies, strict=True):
-                if error := temporary_error([reply]):
-                    failures[key] = error
-                    outcomes.pop(key, None)
-            is_equal.update(outcomes)
-            return failures
-
-        await self._target.on_owners(keys, compare)
-        return is_equal
+        vanished = {key for key, each in differences.items() if each.kind in (Kind.ONLY_IN_A, Kind.ONLY_IN_B)}
+        self._journal.put(Entry(key, UNKNOWN, UNKNOWN) for key in sorted(vanished))
+        equal = {value.key: value for value in values if value.key not in differences}
+        await self._copy_expiries(list(equal.values()), entries)
+        # The doubtful keys were read again. If one has changed, we do not know what the comparison saw.
+        reread = [key for key in doubtful if key in equal]
+        current = await self._source.dump(reread)
+        for key in reread:
+            value = equal[key]
+            if current.payloads.get(key) != value.payload:
+                equal[key] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
+        await self._writer.adopt(list(equal.values()), incarnations)
+        return [value for value in values if value.key not in equal and value.key not in vanished]
 
     async def _copy_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
         """Give equal keys the source's expiry, if they move or if it has changed since their copy."""
@@ -213,10 +207,10 @@ class KeyCopier:
                 is_due = self._moves
             else:
                 is_due = not (
-                    entry.is_created and self._source.is_same_expiry(entry.source.expiry_ms, expiry_ms)
+                    entry.is_created and self._source.clock.is_same_expiry(entry.source.expiry_ms, expiry_ms)
                 )
             if expiry_ms and is_due:
-                requests[value.key] = [("PEXPIRE", value.key, self._source.ttl_ms(expiry_ms))]
+                requests[value.key] = [("PEXPIRE", value.key, self._source.clock.ttl_ms(expiry_ms))]
         for key, (reply,) in (await self._target.call(requests)).items():
             if isinstance(reply, ReplyError):
                 raise ReplyError(f"{reply} (setting the expiry of {text_of(key)} on the target)")
@@ -227,8 +221,10 @@ class KeyCopier:
             self.conflicts.add(value.key)
             self._journal.remove([value.key])
 
-    async def _copy_large(self, key: bytes) -> None:
+    async def send_large(self, key: bytes) -> None:
         """Copy a key in chunks if possible, and otherwise with DUMP."""
+        if key in self.conflicts:
+            return
         # A resumed import uses the same name, and so removes what the interrupted one has left.
         suffix = sha256(self._import_id.encode() + key).hexdigest()[:16]
         name = f"shoal-import:{hash_tag(key)}:{suffix}".encode()
@@ -237,31 +233,33 @@ class KeyCopier:
             await self._copy_in_chunks(key, name)
         except (_NeedsDumpError, ReplyError) as error:
             failure = error
+        except RequestTooLargeError as error:  # it has the temporary name
+            raise RequestTooLargeError(error.server, key, error.size) from error
         await self._target.call({name: [("UNLINK", name)]})
         if isinstance(failure, ReplyError) and failure.code == "OOM":
             raise failure
         if failure:
             self._printer.warning(f"The source pauses to dump the large key {text_of(key)}: {failure}")
-            await self._copy_batch([key])
+            await self._copy_batch([key], await self._source.dump([key]))
 
     async def _copy_in_chunks(self, key: bytes, name: bytes) -> None:
         """Copy a large key through a temporary name, unless the target has an equal or conflicting value."""
-        type_name = await self._source.link.call("TYPE", key)
+        type_name = await self._source.on_owner(key, lambda link: link.call("TYPE", key))
         if type_name == b"none":
             self._journal.remove([key])
             return
         if not isinstance(type_name, bytes) or type_name not in CHUNKED_TYPES:
             raise _NeedsDumpError("its type cannot be read in chunks")
-        stage_value = partial(self._stage, key, type_name, name)
+        stage_value = partial(self._source.on_owner, key, partial(self._stage, key, type_name, name))
         if not await self._find_present([key]):
-            await self._writer.write([await stage_value()], replace=self._replace, is_created=True)
+            await self._writer.write_staged(await stage_value(), replace=self._replace, is_created=True)
             return
         value = Value(key, await self._source.read_in_chunks(key))
         entries = self._journal.find([key])
         entry = entries.get(key)
         incarnations = self._target.incarnations
         if self._may_replace(value, entry):
-            await self._writer.write([await stage_value()], replace=True, is_created=False)
+            await self._writer.write_staged(await stage_value(), replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
             await self._copy_expiries([value], entries)
             await self._writer.adopt([value], incarnations)
@@ -275,9 +273,8 @@ class KeyCopier:
         )
         return ours.digest == theirs.digest and bool(ours.expiry_ms) == bool(theirs.expiry_ms)
 
-    async def _stage(self, key: bytes, type_name: bytes, name: bytes) -> Value:
+    async def _stage(self, key: bytes, type_name: bytes, name: bytes, link: KeyClient) -> Value:
         """Copy a value in chunks to a temporary name on the target."""
-        link = self._source.link
         for _ in range(_STAGING_ATTEMPTS):
             await link.call("UNWATCH")
             await link.call("WATCH", key)

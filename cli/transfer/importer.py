@@ -13,14 +13,16 @@ from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.arrivals import Arrivals, SentKey
-from shoal.cli.migration.journal import Entry, Journal
-from shoal.cli.migration.key_copier import GRACE_SECONDS, KeyCopier
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.source_deletion import compare_with_source, delete_unchanged
-from shoal.cli.migration.source_keys import Scan, Source
-from shoal.cli.migration.target import Target
+from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
+from shoal.cli.transfer.arrivals import Arrivals
+from shoal.cli.transfer.dataset import Dataset
+from shoal.cli.transfer.journal import Entry, Journal
+from shoal.cli.transfer.key_copier import GRACE_SECONDS, KeyCopier
+from shoal.cli.transfer.pipeline import run_pipeline
+from shoal.cli.transfer.scan import scan
+from shoal.cli.transfer.source_deletion import compare_with_source, delete_unchanged
 
 TARGET_IS_FULL = "the target is full."
 _UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
@@ -46,8 +48,8 @@ class Importer:
     def __init__(
         self,
         transfer: Transfer,
-        source: Source,
-        target: Target,
+        source: Dataset,
+        target: Dataset,
         journal: Journal,
         copier: KeyCopier,
         arrivals: Arrivals,
@@ -66,16 +68,16 @@ class Importer:
         """Why the source keeps keys that were to be moved, and have not changed."""
 
     async def select(self) -> None:
-        await self._source.link.select(self.transfer.source)
+        await self._source.select(self.transfer.source)
         await self._target.select(self.transfer.target)
 
-    async def send(self, progress: ProgressDisplay) -> None:
-        """Copy every key of the database."""
+    async def send(self, selection: Command, progress: ProgressDisplay) -> None:
+        """Copy every key that SCAN finds with the options in `selection`."""
         await self.select()
-        async for keys in Scan(self._source.link):
-            await self._copier.copy(keys, progress)
+        async with scan(self._source, selection) as key_lists:
+            await run_pipeline(self._source, key_lists, self._copier, progress)
         for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
-            await self._copier.copy([entry.key for entry in entries])
+            await self._copier.copy_again([entry.key for entry in entries])
 
     async def confirm(self, *, with_replicas: bool) -> None:
         """Copy the keys again that a primary may have lost, because it has restarted or failed over."""
@@ -87,17 +89,15 @@ class Importer:
             is_confirmed = True
             for entries in self.journal.batches(except_incarnations=self._target.incarnations.values()):
                 is_confirmed = False
-                await self._copier.copy([entry.key for entry in entries])
+                await self._copier.copy_again([entry.key for entry in entries])
             if is_confirmed:
                 return
         raise CliError("the target keeps restarting or failing over, so it may not hold all keys")
 
     def list_arrivals(self) -> None:
         """Tell `Arrivals` which keys the target should hold."""
-        for entries in self.journal.batches():
-            self._arrivals.add(
-                self.transfer.target, [SentKey(each.key, each.source.expiry_ms) for each in entries]
-            )
+        for expiries in self.journal.expiries():
+            self._arrivals.add(expiries)
 
     async def delete_copied(self, progress: ProgressDisplay) -> None:
         """Delete the keys that the target holds. Those that have changed are copied again, a few times."""
@@ -138,7 +138,7 @@ class Importer:
         for batch in batches.small:
             entries = [held[key] for key in batch]
             changed = await with_grace_period(GRACE_SECONDS, partial(self._delete, entries, progress))
-            await self._copier.copy([entry.key for entry in changed])
+            await self._copier.copy_again([entry.key for entry in changed])
         return {key for key in batches.large if await self._delete([held[key]], progress)}
 
     async def _delete_together(self, keys: Sequence[bytes], progress: ProgressDisplay) -> None:

@@ -9,12 +9,12 @@ from __future__ import annotations
 import marshal
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from tempfile import TemporaryFile
-from typing import IO, NamedTuple
+from typing import IO
 
 import trio
 
@@ -22,22 +22,16 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.capacity import read_memory
-from shoal.cli.migration.target import Target
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.info import read_info
+from shoal.cli.transfer.router import Router
 
 _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""
 _COUNTS = 3
 _IDLE_POLLS = 60
 """Stop waiting after this many polls without progress. The node cannot evict, or clients keep filling it."""
-
-
-class SentKey(NamedTuple):
-    key: bytes
-    expiry_ms: int
-    """The Unix time, or 0."""
 
 
 @dataclass(slots=True)
@@ -73,10 +67,11 @@ class Arrivals:
     Call `begin` before the first.
     """
 
-    def __init__(self, target: Target, file: IO[bytes]) -> None:
+    def __init__(self, target: Router, file: IO[bytes]) -> None:
         self._target = target
         self._file = file
-        self._batches = 0
+        self._sizes: list[int] = []
+        """The size of each record in the file."""
         self._evicted_before: dict[str, int | None] = {}
         self._receivers: set[str] = set()
         """The primaries that own any of the keys. What the others evict does not matter."""
@@ -87,17 +82,21 @@ class Arrivals:
         for node in cluster.view.nodes:  # a replica may become a primary
             self._evicted_before[node.id] = await _evicted_keys(cluster.connection(node.id))
 
-    def add(self, database: int, keys: Sequence[SentKey]) -> None:
-        """Add keys of the selected database. None may be added after `count`."""
-        marshal.dump((database, list(map(tuple, keys))), self._file)
-        self._batches += 1
-        self._receivers.update(self._target.owner_of(sent.key) for sent in keys)
+    def add(self, expiries: dict[bytes, int]) -> None:
+        """Add keys of the selected database, each with its expiry or 0. None may be added after `count`."""
+        encoded = marshal.dumps((self._target.database, expiries))
+        self._sizes.append(self._file.write(encoded))
+        self._note_receivers(expiries)
 
-    async def look_up(self, keys: Sequence[bytes]) -> dict[bytes, bool | None]:
+    def _note_receivers(self, keys: Collection[bytes]) -> None:
+        if not self._receivers.issuperset(self._target.incarnations):
+            self._receivers.update(self._target.group_by_owner(keys))
+
+    async def look_up(self, keys: Collection[bytes]) -> dict[bytes, bool | None]:
         """Whether each key exists in the selected database. None means that the node refuses to say."""
-        results = await self._target.call({key: [(b"EXISTS", key)] for key in keys})
-        self._receivers.update(map(self._target.owner_of, keys))
-        return {key: bool(reply) if isinstance(reply, int) else None for key, (reply,) in results.items()}
+        (replies,) = await self._target.call_each(keys, b"EXISTS")
+        self._note_receivers(keys)
+        return {key: reply > 0 if isinstance(reply, int) else None for key, reply in replies.items()}
 
     async def is_evicting(self) -> bool:
         """Whether a primary that got keys has evicted any since `begin`, or is about to."""
@@ -112,14 +111,14 @@ class Arrivals:
         await self._target.on_primaries(_wait_for_room)
         evictions = await self._all_evictions()
         for _ in range(_COUNTS):
-            found = await self._look_up_all()
+            held, others = await self._look_up_all()
             earlier = evictions
             evictions = await self._all_evictions()
             if evictions == earlier:
                 break
-        counts = ArrivalCounts(evicted=sum(filter(None, evictions.values())))
-        for (owner, exists), keys in found.items():
-            if exists or (exists is None and not evictions.get(owner)):
+        counts = ArrivalCounts(held, evicted=sum(filter(None, evictions.values())))
+        for (owner, exists), keys in others.items():
+            if exists is None and not evictions.get(owner):
                 counts.held += keys
             elif evictions.get(owner) == 0:
                 counts.deleted += keys
@@ -138,27 +137,29 @@ class Arrivals:
             evictions[owner] = total if total is None or total < before else total - before
         return evictions
 
-    async def _look_up_all(self) -> Counter[tuple[str, bool | None]]:
-        """Count the sent keys by owner and by whether they exist. Those that have expired are left out."""
-        found = Counter[tuple[str, bool | None]]()
+    async def _look_up_all(self) -> tuple[int, Counter[tuple[str, bool | None]]]:
+        """Count the sent keys that exist, and the others by owner and reply, unless they have expired."""
+        held = 0
+        others = Counter[tuple[str, bool | None]]()
         selected = None
         self._file.seek(0)
-        for _ in range(self._batches):
-            database, keys = marshal.load(self._file)
+        for size in self._sizes:
+            database, expiries = marshal.loads(self._file.read(size))
             if database != selected:
                 await self._target.select(database)
                 selected = database
-            exists = await self.look_up([key for key, _ in keys])
+            found = await self.look_up(expiries)
             expired_ms = time.time() * 1000 + _CLOCK_SLACK_MS
-            for key, expiry_ms in keys:
-                has_expired = 0 < expiry_ms <= expired_ms
-                if exists[key] or not has_expired:
-                    found[self._target.owner_of(key), exists[key]] += 1
-        return found
+            for key, exists in found.items():
+                if exists:
+                    held += 1
+                elif not 0 < expiries[key] <= expired_ms:
+                    others[self._target.owner_of(key), exists] += 1
+        return held, others
 
 
 @contextmanager
-def open_arrivals(target: Target) -> Iterator[Arrivals]:
+def open_arrivals(target: Router) -> Iterator[Arrivals]:
     with TemporaryFile(prefix="shoal-") as file:
         yield Arrivals(target, file)
 

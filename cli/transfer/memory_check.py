@@ -12,12 +12,13 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.capacity import Memory, megabytes, read_memory
-from shoal.cli.migration.source_keys import Scan, by_owner
 from shoal.cli.network.client import Client, Command
 from shoal.cli.topology.discovery import Cluster, expect_integer
 from shoal.cli.topology.info import read_info
+from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.scan import NodeScan, by_owner
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 
@@ -71,18 +72,24 @@ class MemoryCheck:
         return bool(self._limited)
 
     async def measure(
-        self, source: Client, database: int, slots: int = ALL_SLOTS, *, into: int | None = None
+        self, source: Router, into: int, slots: int = ALL_SLOTS, selection: Command = ()
     ) -> None:
-        """Add the memory that one source database will need on each primary.
+        """Add the memory that the source's selected database will need on each primary.
 
-        `into` is the database on the target, if it has another number there.
+        `into` is the database on the target, and `selection` has options for SCAN.
         """
-        await source.select(database)
-        await self._cluster.select(database if into is None else into)
+        await self._cluster.select(into)
         self._owners = self._cluster.key_owners()
+        for node_id in source.incarnations:
+            try:
+                await self._measure_node(source.cluster.key_connection(node_id), slots, selection)
+            except ConnectionLostError as error:
+                self._failure = str(error)
+
+    async def _measure_node(self, source: Client, slots: int, selection: Command) -> None:
         loads: dict[str, _Load] = defaultdict(_Load)
         try:
-            async for keys in Scan(source):
+            async for keys in NodeScan(source, selection):
                 for owner, names in by_owner(keys, self._owners, slots).items():
                     if owner in self._limited:
                         await self._add(source, owner, names, loads[owner])

@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.fingerprints import ChunkDigest
-from shoal.cli.migration.target import Target
-from shoal.cli.network.client import Client, Command
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_integer, expect_list
+from shoal.cli.transfer.fingerprints import ChunkDigest
+from shoal.cli.transfer.router import Router
 from shoal.support.error_texts import KnownError
 
 _CHUNK_BYTES = 1 << 20
@@ -49,7 +50,7 @@ class Chunk:
 class ChunkReader:
     """Iterates over the chunks of one value, and computes its digest."""
 
-    def __init__(self, link: Client, key: bytes, type_name: bytes) -> None:
+    def __init__(self, link: KeyClient, key: bytes, type_name: bytes) -> None:
         self._link = link
         self._key = key
         self.type_name = type_name
@@ -66,9 +67,7 @@ class ChunkReader:
     async def __anext__(self) -> Chunk:
         while not self._is_done:
             chunk = await self._read()
-            size = sum(map(len, chunk.arguments))
-            fitting = self._count * _CHUNK_BYTES // max(size, 1)
-            self._count = max(min(fitting, 2 * self._count, _CHUNK_ELEMENTS), 1)
+            self._count = next_count(self._count, sum(map(len, chunk.arguments)))
             if chunk.arguments:
                 return chunk
         raise StopAsyncIteration
@@ -153,7 +152,13 @@ class ChunkReader:
         return CliError(f"{self._link.address} answers {command} with something else: {reply!r:.100}")
 
 
-async def read_digest(link: Client, key: bytes) -> str:
+def next_count(count: int, size: int) -> int:
+    """Return how many elements to ask for, after a request for `count` gave `size` bytes."""
+    fitting = count * _CHUNK_BYTES // max(size, 1)
+    return max(min(fitting, 2 * count, _CHUNK_ELEMENTS), 1)
+
+
+async def read_digest(link: KeyClient, key: bytes) -> str:
     """Return the `ChunkDigest` of a value. It is empty if the key is gone, or of a type without chunks."""
     type_name = await link.call("TYPE", key)
     if not isinstance(type_name, bytes) or type_name not in CHUNKED_TYPES:
@@ -164,7 +169,7 @@ async def read_digest(link: Client, key: bytes) -> str:
     return str(reader.digest)
 
 
-async def stage(reader: ChunkReader, target: Target, name: bytes) -> bool:
+async def stage(reader: ChunkReader, target: Router, name: bytes) -> bool:
     """Write a value under a temporary name. Returns False if a chunk may be missing or repeated there."""
     await _call(target, name, [("UNLINK", name)])
     incarnation = target.incarnation_of(name)
@@ -185,7 +190,7 @@ async def stage(reader: ChunkReader, target: Target, name: bytes) -> bool:
     return has_begun
 
 
-async def _call(target: Target, key: bytes, commands: Sequence[Command]) -> list[Reply]:
+async def _call(target: Router, key: bytes, commands: Sequence[Command]) -> list[Reply]:
     replies = (await target.call({key: commands}))[key]
     for reply in replies:
         if isinstance(reply, ReplyError):

@@ -2,10 +2,14 @@
 
 A journal has the names and fingerprints of keys, but no values. Losing it is safe: a key that differs
 between the two servers then counts as a conflict.
+
+Entries are appended to a log, one record for a whole batch. Indexing a key costs more than copying it, so the
+log is merged into the table of keys only for a lookup. A copy of new keys never needs one.
 """
 
 from __future__ import annotations
 
+import marshal
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -13,10 +17,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.cli.errors import CliError
-from shoal.cli.migration.fingerprints import Fingerprint
+from shoal.cli.transfer.fingerprints import Fingerprint
 
 _ROWS_AT_ONCE = 900
 """Before version 3.32, SQLite takes at most 999 parameters."""
+_MARSHAL_VERSION = 4
 _SCHEMA = """
 PRAGMA page_size = 1024;
 PRAGMA cache_size = -8000;
@@ -27,6 +32,7 @@ PRAGMA wal_autocheckpoint = 50000;
 CREATE TABLE IF NOT EXISTS copies (
     key BLOB UNIQUE, source_digest, source_expiry, target_digest, target_expiry, term, is_created, run
 );
+CREATE TABLE IF NOT EXISTS log (rows BLOB, run);
 """
 _PUT = """
 INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
@@ -34,6 +40,10 @@ INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE S
     target_digest = excluded.target_digest, target_expiry = excluded.target_expiry,
     term = excluded.term, is_created = excluded.is_created, run = excluded.run
 """
+
+
+Row = tuple[bytes, str, int, str, int, str, bool]
+"""An `Entry` with its fingerprints flattened, which is faster to create."""
 
 
 class Entry(NamedTuple):
@@ -54,22 +64,64 @@ class Journal:
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
         database.executescript(_SCHEMA)
+        self._is_discarded = False
+        self._logged_incarnations: set[str] = set()
+        self._merge_log()
         (last_run,) = database.execute("SELECT max(run) FROM copies").fetchone()
         self._run = (last_run or 0) + 1
 
     @property
     def is_empty(self) -> bool:
-        return self._database.execute("SELECT 1 FROM copies LIMIT 1").fetchone() is None
+        return self._is_discarded or not (self._has_rows("copies") or self._has_rows("log"))
+
+    def _has_rows(self, table: str) -> bool:
+        return self._database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone() is not None
 
     def put(self, entries: Iterable[Entry]) -> None:
-        rows = [
-            (key, *source, *target, incarnation, int(is_created), self._run)
-            for key, source, target, incarnation, is_created in entries
-        ]
+        rows = [(each.key, *each.source, *each.target, each.incarnation, each.is_created) for each in entries]
         with self._database:
-            self._database.executemany(_PUT, rows)
+            self._append(rows)
+        self._logged_incarnations.update(row[5] for row in rows)
+
+    def begin_write(self, rows: list[Row]) -> None:
+        """Record keys that are about to be sent. The next call must be `end_write`, or the run must end."""
+        with self._database:
+            self._append(rows)
+
+    def end_write(self, confirmed: list[Row]) -> None:
+        """Replace the record of `begin_write` with the keys that were written."""
+        with self._database:
+            self._database.execute("DELETE FROM log WHERE rowid = (SELECT max(rowid) FROM log)")
+            self._append(confirmed)
+        self._logged_incarnations.update([row[5] for row in confirmed])
+
+    def _append(self, rows: list[Row]) -> None:
+        if rows:
+            self._database.execute(
+                "INSERT INTO log VALUES (?, ?)", (marshal.dumps(rows, _MARSHAL_VERSION), self._run)
+            )
+
+    def _merge_log(self) -> None:
+        query = "SELECT rowid, rows, run FROM log ORDER BY rowid LIMIT 1"
+        while record := self._database.execute(query).fetchone():
+            position, rows, run = record
+            with self._database:
+                self._database.executemany(_PUT, [(*row, run) for row in _decode(rows)])
+                self._database.execute("DELETE FROM log WHERE rowid = ?", (position,))
+        self._logged_incarnations.clear()
+
+    def expiries(self) -> Iterator[dict[bytes, int]]:
+        """Iterate over all keys, with their expiries on the source. The caller must change nothing."""
+        if self._has_rows("copies"):
+            for entries in self.batches():
+                yield {entry.key: entry.source.expiry_ms for entry in entries}
+        else:  # a key that came twice would have been looked up
+            for (rows,) in self._database.execute("SELECT rows FROM log"):
+                yield {row[0]: row[2] for row in _decode(rows)}
 
     def find(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:
+        if keys:
+            self._merge_log()
         found: dict[bytes, Entry] = {}
         for start in range(0, len(keys), _ROWS_AT_ONCE):
             some = keys[start : start + _ROWS_AT_ONCE]
@@ -82,13 +134,16 @@ class Journal:
 
         The caller may change entries meanwhile.
         """
+        if not self._has_rows("copies") and self._logged_incarnations.issubset(except_incarnations):
+            return iter(())
         return self._select(f"term NOT IN ({_placeholders(except_incarnations)})", *except_incarnations)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the entries that this run has not put again."""
-        return self._select("run < ?", self._run)
+        return self._select("run < ?", self._run) if self._run > 1 else iter(())
 
     def _select(self, condition: str, *parameters: object) -> Iterator[list[Entry]]:
+        self._merge_log()
         (last,) = self._database.execute("SELECT max(rowid) FROM copies").fetchone()
         query = (
             f"SELECT *, rowid FROM copies WHERE rowid > ? AND rowid <= ? "
@@ -98,17 +153,21 @@ class Journal:
         while rows := self._database.execute(query, (position, last, *parameters)).fetchall():
             position = rows[-1][-1]
             yield list(map(_entry, rows))
+            self._merge_log()
 
     def remove(self, keys: Iterable[bytes]) -> None:
         """Remove entries, so that not even a power failure brings them back."""
+        if not (rows := list(zip(keys))):
+            return
+        self._merge_log()
         self._database.execute("PRAGMA synchronous = FULL")
         with self._database:
-            self._database.executemany("DELETE FROM copies WHERE key = ?", zip(keys))
+            self._database.executemany("DELETE FROM copies WHERE key = ?", rows)
         self._database.execute("PRAGMA synchronous = NORMAL")
 
-    def clear(self) -> None:
-        with self._database:
-            self._database.execute("DELETE FROM copies")
+    def discard(self) -> None:
+        """Have the file deleted when the journal is closed."""
+        self._is_discarded = True
 
 
 @contextmanager
@@ -123,7 +182,7 @@ def open_journal(path: Path | None) -> Iterator[Journal]:
             finally:
                 is_empty = journal.is_empty
     except sqlite3.DatabaseError as problem:
-        if problem.sqlite_errorcode == sqlite3.SQLITE_BUSY:
+        if getattr(problem, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
             raise CliError("the same import is already running; wait for it to end") from problem
         raise CliError(
             f"cannot use the import's journal, {path or 'a temporary file'}: {problem}",
@@ -132,6 +191,13 @@ def open_journal(path: Path | None) -> Iterator[Journal]:
     finally:
         if path and is_empty:
             path.unlink(missing_ok=True)
+
+
+def _decode(record: bytes) -> list[Row]:
+    try:
+        return [*marshal.loads(record)]
+    except (EOFError, TypeError, ValueError) as problem:
+        raise sqlite3.DatabaseError("a record of its log is damaged") from problem
 
 
 def _placeholders(parameters: Collection[object]) -> str:

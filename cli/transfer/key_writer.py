@@ -7,50 +7,69 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.console.output import text_of
 from shoal.cli.errors import ReplyError
-from shoal.cli.migration.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
-from shoal.cli.migration.journal import Entry, Journal
-from shoal.cli.migration.large_values import read_digest
-from shoal.cli.migration.source_keys import Source, Value
-from shoal.cli.migration.target import Target, temporary_error
-from shoal.cli.network.client import Client, Command
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
+from shoal.cli.transfer.dataset import Batch, Value
+from shoal.cli.transfer.fingerprints import FOOTER_BYTES, UNKNOWN, Fingerprint, expiry_of, payload_digest
+from shoal.cli.transfer.journal import Entry, Journal, Row
+from shoal.cli.transfer.large_values import read_digest
+from shoal.cli.transfer.payload_writer import PayloadWriter, refusal
+from shoal.cli.transfer.router import temporary_error
 
 
 class KeyWriter:
     """Writes keys, and reads their fingerprints back, because servers encode values differently."""
 
-    def __init__(self, source: Source, target: Target, journal: Journal) -> None:
-        self._source = source
-        self._target = target
+    def __init__(self, payloads: PayloadWriter, journal: Journal) -> None:
+        self._payloads = payloads
+        self._source = payloads.source
+        self._target = payloads.target
         self._journal = journal
 
-    async def write(self, values: Sequence[Value], *, replace: bool, is_created: bool) -> list[Value]:
+    async def write(self, batch: Batch, *, replace: bool, is_created: bool) -> list[bytes]:
         """Write keys, and return those that exist already. Raises ReplyError if the target refuses one."""
-        self._journal.put(Entry(value.key, value.fingerprint, UNKNOWN, "", is_created) for value in values)
+        if not batch:
+            return []
+        payloads, expiries = batch.payloads, batch.expiries
+        digests = {key: payload_digest(payload) for key, payload in payloads.items()}
+        self._journal.begin_write(
+            [(key, digest, expiries.get(key, 0), "", 0, "", is_created) for key, digest in digests.items()]
+        )
+        read_back = (b"DUMP", b"PEXPIRETIME") if expiries else (b"DUMP",)
+        written = await self._payloads.write(batch, replace=replace, read_back=read_back)
+        copies, copy_expiries = written.read_back[0], written.read_back[-1]
+        rows: list[Row] = []
+        for key, incarnation in written.incarnations.items():
+            digest = digests[key]
+            copy = copies[key]
+            is_verbatim = isinstance(copy, bytes) and copy[:-FOOTER_BYTES] == payloads[key][:-FOOTER_BYTES]
+            copy_digest = digest if is_verbatim else _digest(copy)
+            expiry_ms = expiries.get(key, 0)
+            copy_expiry_ms = expiry_of(copy_expiries[key]) if expiry_ms else 0
+            rows.append((key, digest, expiry_ms, copy_digest, copy_expiry_ms, incarnation, is_created))
+        self._journal.end_write(rows)
+        self._journal.remove(written.unsupported)
+        if written.refusals:
+            raise written.refusals[0]
+        return written.existing
+
+    async def write_staged(self, value: Value, *, replace: bool, is_created: bool) -> None:
+        """Give a staged value its real name. If that is taken, the key stays unconfirmed for a retry."""
+        key = value.key
+        self._journal.begin_write([(key, *value.fingerprint, *UNKNOWN, "", is_created)])
         incarnations = self._target.incarnations
-        results = await self._target.call({value.key: self._commands(value, replace) for value in values})
-        # After a failover, we do not know which of the two primaries confirmed a write.
-        is_confirmed = incarnations == self._target.incarnations
-        entries: list[Entry] = []
-        existing: list[Value] = []
-        refusal = None
-        for value in values:
-            replies = results[value.key]
-            outcome = replies[1 if value.staged_as else 0]
-            if outcome in (b"OK", 1):
-                incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
-                copy = _pop_fingerprint(value, replies)
-                entries.append(Entry(value.key, value.fingerprint, copy, incarnation, is_created))
-            elif outcome == 0 or (isinstance(outcome, ReplyError) and outcome.code == "BUSYKEY"):
-                existing.append(value)
-            else:
-                refusal = refusal or ReplyError(f"{outcome!s} (writing {text_of(value.key)} to the target)")
-        self._journal.put(entries)
-        if refusal:
-            raise refusal
-        return existing
+        replies = (await self._target.call({key: self._rename_commands(value, replace)}))[key]
+        outcome = replies[1]
+        is_written = outcome in (b"OK", 1)
+        # After a failover, we do not know which of the two primaries confirmed the write.
+        is_confirmed = is_written and incarnations == self._target.incarnations
+        incarnation = self._target.incarnation_of(key) if is_confirmed else ""
+        copy = _pop_fingerprint(value, replies) if is_written else UNKNOWN
+        self._journal.end_write([(key, *value.fingerprint, *copy, incarnation, is_created)])
+        if not is_written and outcome != 0:
+            raise refusal(key, outcome)
 
     async def adopt(self, values: Sequence[Value], incarnations: dict[str, str]) -> None:
         """Record keys that were found equal on both sides while the primaries had these `incarnations`."""
@@ -66,7 +85,7 @@ class KeyWriter:
     async def update(self, value: Value, entry: Entry) -> bool:
         """Overwrite the copy that `entry` describes. Returns False if the target has another value."""
 
-        async def compare_and_write(link: Client) -> bool:
+        async def compare_and_write(link: KeyClient) -> bool:
             nonlocal entry
             await link.call_many([("UNWATCH",)])
             await link.call("WATCH", value.key)
@@ -76,8 +95,8 @@ class KeyWriter:
             entry = Entry(value.key, value.fingerprint, current)
             self._journal.put([entry])
             await link.call("MULTI")  # alone, because without it the write would be unconditional
-            commands = [*self._commands(value, replace=True), ("EXEC",)]
-            replies = await link.call_many(commands, timeout=self._target.timeout)
+            commands = [*self._overwrite_commands(link, value), ("EXEC",)]
+            replies = await self._target.send(link, commands)
             results = replies[-1] if isinstance(replies[-1], list) else []
             for reply in (*replies, *results):
                 if isinstance(reply, ReplyError):
@@ -95,7 +114,7 @@ class KeyWriter:
                 raise
             return False  # the target lacks or forbids one of the commands
 
-    async def _find_copy(self, link: Client, entry: Entry) -> Fingerprint | None:
+    async def _find_copy(self, link: KeyClient, entry: Entry) -> Fingerprint | None:
         """Return the key's fingerprint on the target, if the import wrote that value."""
         if entry.target != UNKNOWN:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
@@ -108,21 +127,24 @@ class KeyWriter:
                 return current
         return None
 
-    def _commands(self, value: Value, replace: bool) -> list[Command]:
-        """Build the commands that write a key, with RESTORE or from its temporary name, and read it back."""
-        ttl_ms = self._source.ttl_ms(value.fingerprint.expiry_ms)
-        if name := value.staged_as:
-            expire = ("PEXPIRE", name, ttl_ms) if ttl_ms else ("PERSIST", name)
-            return [
-                expire,
-                ("RENAME" if replace else "RENAMENX", name, value.key),
-                *_read_back_commands(value),
-            ]
-        options = (b"REPLACE",) if replace else ()
-        return [(b"RESTORE", value.key, ttl_ms, value.payload, *options), *_read_back_commands(value)]
+    def _overwrite_commands(self, link: KeyClient, value: Value) -> list[Command]:
+        """Build the commands that overwrite a key and read it back."""
+        if value.staged_as:
+            return self._rename_commands(value, replace=True)
+        restore = self._payloads.commands(link, Batch.of([value]), [value.key], replace=True)
+        return [*restore, *_read_back_commands(value)]
+
+    def _rename_commands(self, value: Value, replace: bool) -> list[Command]:
+        name = value.staged_as
+        ttl_ms = self._source.clock.ttl_ms(value.fingerprint.expiry_ms)
+        return [
+            ("PEXPIRE", name, ttl_ms) if ttl_ms else ("PERSIST", name),
+            ("RENAME" if replace else "RENAMENX", name, value.key),
+            *_read_back_commands(value),
+        ]
 
 
-async def read_fingerprint(link: Client, key: bytes, *, in_chunks: bool) -> Fingerprint:
+async def read_fingerprint(link: KeyClient, key: bytes, *, in_chunks: bool) -> Fingerprint:
     """Read the fingerprint of one key on the target."""
     digest = await read_digest(link, key) if in_chunks else _digest(await link.call("DUMP", key))
     replies = await link.call_many([("PEXPIRETIME", key)])

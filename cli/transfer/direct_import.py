@@ -13,19 +13,19 @@ from collections.abc import Sequence
 import trio
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.arrivals import Arrivals, SentKey
 from shoal.cli.migration.batches import BatchSize
 from shoal.cli.migration.capacity import read_memory
 from shoal.cli.migration.key_mover import MigrateOptions, is_busykey, migrate_command
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.source_keys import Scan, by_owner
-from shoal.cli.migration.target import Target
 from shoal.cli.migration.value_comparison import find_differing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
+from shoal.cli.transfer.arrivals import Arrivals
+from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.scan import NodeScan, by_owner
 from shoal.support.error_texts import KnownError
 
 NEEDED_COMMANDS = "DUMP, PTTL, EVAL and DEL on the source, and EXISTS on the target"
@@ -74,7 +74,7 @@ class DirectImporter:
     """Tells the source to send its keys. `conflicts` lists those with another value on the target."""
 
     def __init__(
-        self, source: Client, target: Target, arrivals: Arrivals, options: MigrateOptions, *, copy: bool
+        self, source: Client, target: Router, arrivals: Arrivals, options: MigrateOptions, *, copy: bool
     ) -> None:
         self._source = source
         self._target = target
@@ -87,13 +87,13 @@ class DirectImporter:
         self._database = 0
         self.conflicts: list[bytes] = []
 
-    async def send(self, database: int, progress: ProgressDisplay) -> set[bytes]:
+    async def send(self, database: int, selection: Command, progress: ProgressDisplay) -> set[bytes]:
         """Send the source's selected database into `database`, and return its conflicts."""
         self._database = database
         await self._target.select(database)
         owners = self._cluster.key_owners()
         conflicts: set[bytes] = set()
-        async for keys in Scan(self._source):
+        async for keys in NodeScan(self._source, selection):
             if not self._copy and await may_evict(self._cluster):
                 raise CliError("the target has become a cache that evicts, so the import has stopped")
             for owner, names in by_owner(keys, owners).items():
@@ -105,7 +105,7 @@ class DirectImporter:
     async def _send_to(self, owner: str, keys: Sequence[bytes]) -> set[bytes]:
         """MIGRATE keys to one primary in batches, and return those that have another value there."""
         existing = await self._read_expiries(keys)
-        waiting = [each.key for each in existing]
+        waiting = list(existing)
         conflicts: set[bytes] = set()
         while waiting:
             is_reached = self._cluster.key_connection(owner).address in self._reached
@@ -113,18 +113,18 @@ class DirectImporter:
             del waiting[: len(batch)]
             is_copied = not is_reached and await self._check_route(owner, batch[0])
             conflicts |= await self._send_batch(owner, batch, replace=self._options.replace or is_copied)
-        self._arrivals.add(self._database, [each for each in existing if each.key not in conflicts])
+        self._arrivals.add({key: expiry for key, expiry in existing.items() if key not in conflicts})
         return conflicts
 
-    async def _read_expiries(self, keys: Sequence[bytes]) -> list[SentKey]:
+    async def _read_expiries(self, keys: Sequence[bytes]) -> dict[bytes, int]:
         """Return the keys that still exist, with their expiries if the source tells them."""
         now_ms = int(time.time() * 1000)
         ttls = await self._source.call_many([("PTTL", key) for key in keys])
-        return [
-            SentKey(key, now_ms + ttl if isinstance(ttl, int) and ttl >= 0 else 0)
+        return {
+            key: now_ms + ttl if isinstance(ttl, int) and ttl >= 0 else 0
             for key, ttl in zip(keys, ttls, strict=True)
             if ttl != -2
-        ]
+        }
 
     async def _check_route(self, owner: str, key: bytes) -> bool:
         """Copy one key, and see that the target notices. Returns whether the key was new there.

@@ -1,0 +1,118 @@
+"""`shoal compare`: check that two servers or clusters have the same keys, values and expiries."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from shoal.cli.console.output import Json, Printer, text_of
+from shoal.cli.console.wording import count
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.progress import progress_for
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import CALL_TIMEOUT, Credentials
+from shoal.cli.transfer.comparison import Kind
+from shoal.cli.transfer.dataset import Dataset, open_source
+from shoal.cli.transfer.scan import count_matching, matching
+from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
+
+_DESCRIPTIONS = {
+    Kind.ONLY_IN_A: "only in A",
+    Kind.ONLY_IN_B: "only in B",
+    Kind.TYPE: "another type",
+    Kind.VALUE: "another value",
+    Kind.TTL: "another TTL",
+    Kind.UNREADABLE: "unreadable",
+}
+
+
+class Side(NamedTuple):
+    """A server or a cluster, as the command line gives it."""
+
+    address: Address
+    credentials: Credentials
+    database: int | None
+
+
+async def run_compare(
+    first: Side, second: Side, printer: Printer, *, pattern: bytes | None, timeout_ms: int
+) -> int:
+    """Compare all databases, or the one that the URLs name. Returns 1 if any key differs."""
+    timeout = CALL_TIMEOUT + timeout_ms / 1000
+    findings = Findings()
+    async with (
+        open_source(first.address, first.credentials) as cluster_a,
+        open_source(second.address, second.credentials) as cluster_b,
+    ):
+        printer.step(f"Comparing {first.address} (A) with {second.address} (B)")
+        a = Dataset(cluster_a, "A", timeout)
+        b = Dataset(cluster_b, "B", timeout)
+        sizes_a = await a.count_keys()
+        sizes_b = await b.count_keys()
+        named = [side.database for side in (first, second) if side.database is not None]
+        if len(set(named)) < 2 and set(a.incarnations.values()) & set(b.incarnations.values()):
+            raise CliError(f"{first.address} and {second.address} lead to the same data; name two copies")
+        pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({*sizes_a, *sizes_b})}
+        total = 0
+        for database in pairs.keys() & sizes_a.keys():
+            total += sizes_a[database] if pattern is None else await count_matching(a, database, pattern)
+        selection = matching(pattern)
+        with progress_for(printer, "Comparing", "Compared") as progress:
+            progress.begin(0, total)
+            for in_a, in_b in pairs.items():
+                has_a = await _select(a, in_a, is_required=bool(named) or in_a in sizes_a)
+                has_b = await _select(b, in_b, is_required=bool(named) or in_b in sizes_b)
+                if has_a and has_b:
+                    await verify(a, b, selection, findings, progress)
+                elif has_a:
+                    await list_unmatched(a, Kind.ONLY_IN_A, selection, findings)
+                else:
+                    await list_unmatched(b, Kind.ONLY_IN_B, selection, findings)
+    _report(findings, printer, shows_databases=not named and any(pairs))
+    return 1 if findings.counts else 0
+
+
+async def _select(side: Dataset, database: int, *, is_required: bool) -> bool:
+    """Select a database, and return whether the side has it."""
+    try:
+        await side.select(database)
+    except ReplyError as error:
+        if is_required:
+            raise CliError(f"{side.cluster.seed} does not serve database {database}: {error}") from error
+        return False
+    return True
+
+
+def _report(findings: Findings, printer: Printer, *, shows_databases: bool) -> None:
+    listed = sorted(findings.listed, key=lambda each: (each.database, each.key))
+    for each in listed:
+        database = f"db{each.database} " if shows_databases else ""
+        detail = f" ({each.difference.detail})" if each.difference.detail else ""
+        changing = ", and keeps changing" if each.is_changing else ""
+        printer.line(
+            f"{database}{text_of(each.key)}: {_DESCRIPTIONS[each.difference.kind]}{detail}{changing}"
+        )
+    total = findings.counts.total()
+    if total > len(listed):
+        printer.line(f"... and {total - len(listed)} more. Select some with --match.")
+    if total:
+        printer.error(f"Found {count(total, 'difference')} in {count(findings.compared, 'key')}.")
+    else:
+        printer.ok(f"No difference in {count(findings.compared, 'key')}.")
+    printer.document(
+        {
+            "compared_keys": findings.compared,
+            "different_keys": total,
+            "kinds": {kind.value: findings.counts[kind] for kind in Kind},
+            "differences": list(map(_as_json, listed)),
+        }
+    )
+
+
+def _as_json(finding: Finding) -> Json:
+    return {
+        "database": finding.database,
+        "key": text_of(finding.key),
+        "kind": finding.difference.kind.value,
+        "detail": finding.difference.detail,
+        "changing": finding.is_changing,
+    }

@@ -1,0 +1,45 @@
+"""Talk to the node that imports a slot, which serves a command only after ASKING."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from shoal.cli.errors import ReplyError
+from shoal.cli.network.client import CALL_TIMEOUT, Argument, Client, Command
+from shoal.cli.network.replies import Reply
+
+
+class AskingClient:
+    """Wraps a client, and sends ASKING before each command or transaction."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._is_in_transaction = False
+        self.address = client.address
+
+    @property
+    def is_usable(self) -> bool:
+        return self._client.is_usable
+
+    async def call(self, *command: Argument, timeout: float = CALL_TIMEOUT) -> Reply:
+        (reply,) = await self.call_many([command], timeout=timeout)
+        if isinstance(reply, ReplyError):
+            raise reply
+        return reply
+
+    async def call_many(self, commands: Sequence[Command], *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
+        pipeline: list[Command] = []
+        positions = []
+        for command in commands:
+            if not self._is_in_transaction:
+                pipeline.append(("ASKING",))
+            positions.append(len(pipeline))
+            pipeline.append(command)
+            if command[0] in ("MULTI", "EXEC"):
+                self._is_in_transaction = command[0] == "MULTI"
+        replies = await self._client.call_many(pipeline, timeout=timeout)
+        return [replies[position] for position in positions]
+
+
+KeyClient = Client | AskingClient
+"""A connection on which a node serves certain keys."""

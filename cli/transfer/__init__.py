@@ -1,0 +1,15 @@
+"""The pipeline of `shoal import`, `restore` and `compare`: read keys, convert, and write or compare them.
+
+- pipeline.py: batches flow from a source to a sink. Start here.
+- router.py, dataset.py, clock.py: one side, a server or a cluster, which may reshard or fail over.
+- scan.py: listing its keys without missing one.
+- formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.
+- comparison.py, digests.py, large_values.py: comparing values, and reading large ones in chunks.
+- key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
+- importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.
+- journal.py, fingerprints.py: what an import has copied.
+- direct_import.py: an import with MIGRATE, for users with few permissions.
+- memory_check.py, arrivals.py: whether the keys will fit, and which ones arrived.
+
+This package may import `migration`, `topology`, `network` and `console`.
+"""

@@ -1,0 +1,55 @@
+"""Convert a DUMP payload to another server's format, with the node's own reader and writer. No I/O."""
+
+from __future__ import annotations
+
+from shoal.cli.transfer.fingerprints import FOOTER_BYTES
+from shoal.cli.transfer.formats import Format
+from shoal.node.persistence import dump_payload
+from shoal.node.persistence import rdb_format as rdb
+from shoal.node.resp.replies import CommandError
+
+_PORTABLE_TYPES = frozenset(
+    {rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.SET_INTSET, rdb.MODULE}
+)
+"""All servers since Redis 4.0 encode these alike, and without listpacks."""
+
+
+def convert(payload: bytes, target: Format, *, has_same_listpacks: bool) -> bytes:
+    """Return a payload that the target reads, if there is one. Otherwise the target refuses the result."""
+    if len(payload) <= FOOTER_BYTES:
+        return payload
+    if _is_readable(payload, target) and (has_same_listpacks or payload[0] in _PORTABLE_TYPES):
+        return payload
+    try:
+        if payload[0] not in _PORTABLE_TYPES:
+            payload = dump_payload.dump(
+                dump_payload.restore(payload),
+                for_valkey=target.has_valkey_types,
+                pads_listpacks=target.pads_listpacks,
+            )
+        if payload[0] in _PORTABLE_TYPES:
+            payload = dump_payload.seal(dump_payload.checked(payload), target.rdb_version)
+    except CommandError:
+        pass  # it is damaged, or of a type that only newer servers know
+    return payload
+
+
+def _is_readable(payload: bytes, target: Format) -> bool:
+    version = int.from_bytes(payload[-FOOTER_BYTES : 2 - FOOTER_BYTES], "little")
+    if rdb.is_valkey_version(version):
+        return target.has_valkey_types and version == rdb.VALKEY_VERSION_OF_EXPIRING_FIELDS
+    return version <= target.rdb_version
+
+
+def describe(payload: bytes) -> str:
+    """Say what a payload holds that some servers lack."""
+    match payload[0] if payload else None:
+        case rdb.MODULE:
+            return "a module's value"
+        case rdb.ARRAY:
+            return "an array"
+        case rdb.STREAM_4 | rdb.STREAM_5:
+            return "a stream with idempotent producers or released entries"
+        case int() as kind if rdb.EARLY_EXPIRING_HASH <= kind <= rdb.EXPIRING_HASH_LISTPACK:
+            return "a hash whose fields expire"
+    return "a value in a newer format"

@@ -1,0 +1,229 @@
+"""Read the keys of a server or a cluster, in batches of bounded size."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.value_comparison import length_command
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.client_ports import client_port_address
+from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.standalone import SingleConnection
+from shoal.cli.transfer.clock import Clock
+from shoal.cli.transfer.fingerprints import Fingerprint, payload_digest
+from shoal.cli.transfer.large_values import read_digest
+from shoal.cli.transfer.router import Router
+
+_BATCH_BYTES = 1 << 20
+"""The memory that the keys of one batch take on the server, unless it has only one."""
+_LARGE_BYTES = 4 << 20
+_BATCH_KEYS = 4000
+_GUESSED_ELEMENT_BYTES = 256
+_GUESSED_VALUE_BYTES = 64 << 10
+_READ_ATTEMPTS = 3
+_NO_KEY = -2
+
+
+class UnreadableError(CliError):
+    """A server refuses to give a key's payload or its expiry."""
+
+
+class Value(NamedTuple):
+    """One key that is ready to be written to the target."""
+
+    key: bytes
+    fingerprint: Fingerprint
+    payload: bytes = b""
+    staged_as: bytes = b""
+    """In place of a payload: the temporary name under which the target has the value."""
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """The DUMP payloads of some keys. Most keys need no `Value`, which costs more than reading them."""
+
+    payloads: dict[bytes, bytes] = field(default_factory=dict)
+    expiries: dict[bytes, int] = field(default_factory=dict)
+    """The Unix time in milliseconds, for those keys that expire."""
+
+    @classmethod
+    def of(cls, values: Collection[Value]) -> Batch:
+        expiries = {each.key: each.fingerprint.expiry_ms for each in values if each.fingerprint.expiry_ms}
+        return cls({each.key: each.payload for each in values}, expiries)
+
+    def __len__(self) -> int:
+        return len(self.payloads)
+
+    @property
+    def keys(self) -> list[bytes]:
+        return list(self.payloads)
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.payloads.values()))
+
+    def only(self, keys: Iterable[bytes]) -> Batch:
+        payloads = {key: self.payloads[key] for key in keys}
+        return Batch(payloads, {key: self.expiries[key] for key in payloads if key in self.expiries})
+
+    def without(self, keys: Iterable[bytes]) -> Batch:
+        unwanted = self.payloads.keys() & keys
+        return self.only(key for key in self.payloads if key not in unwanted) if unwanted else self
+
+    def values(self) -> list[Value]:
+        return [
+            Value(key, Fingerprint(payload_digest(payload), self.expiries.get(key, 0)), payload)
+            for key, payload in self.payloads.items()
+        ]
+
+
+class Groups(NamedTuple):
+    small: list[list[bytes]]
+    """Each list fits in one batch."""
+    large: list[bytes]
+
+
+class Dataset(Router):
+    """One side of a transfer. Pass keys through `split` before you `dump` them."""
+
+    def __init__(self, cluster: Cluster, name: str, timeout: float, batch_keys: int | None = None) -> None:
+        super().__init__(cluster, name, timeout)
+        self.clock = Clock(self)
+        self._batch_keys = batch_keys or _BATCH_KEYS
+
+    async def count_keys(self) -> dict[int, int]:
+        """Return the number of keys in each database that has any."""
+        await self.reload()
+        total = Counter[int]()
+        for counts in (await self.on_primaries(_count_keys)).values():
+            total.update(counts)
+        return dict(sorted(total.items()))
+
+    def is_same(self, first: Fingerprint, second: Fingerprint) -> bool:
+        return first.digest == second.digest and self.clock.is_same_expiry(first.expiry_ms, second.expiry_ms)
+
+    async def split(self, keys: Sequence[bytes]) -> Groups:
+        """Group keys into batches that the server can dump quickly, and set the large ones apart."""
+        return self.group_by_size(await self.estimate_sizes(keys))
+
+    def group_by_size(self, sizes: Mapping[bytes, int]) -> Groups:
+        if 0 < len(sizes) <= self._batch_keys and sum(sizes.values()) <= _BATCH_BYTES:
+            return Groups([list(sizes)], [])
+        groups = Groups([], [])
+        room = 0
+        for key, size in sizes.items():
+            if size > _LARGE_BYTES:
+                groups.large.append(key)
+                continue
+            if not groups.small or size > room or len(groups.small[-1]) >= self._batch_keys:
+                groups.small.append([])
+                room = _BATCH_BYTES
+            groups.small[-1].append(key)
+            room -= size
+        return groups
+
+    async def estimate_sizes(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """Return each key's size from MEMORY USAGE.
+
+        Old and hosted servers refuse it, and their values are judged by length.
+        """
+        if not keys:
+            return {}
+        (sizes,) = await self.call_columns(keys, lambda _, some: [[(b"MEMORY", b"USAGE", k) for k in some]])
+        if not isinstance(sizes[keys[0]], ReplyError):
+            return {key: size if isinstance(size, int) else 0 for key, size in sizes.items()}
+        (types,) = await self.call_each(keys, b"TYPE")
+        lengths = await self.call({key: [(length_command(types[key]), key)] for key in keys})
+        return {key: _guess_size(types[key], *lengths[key]) for key in keys}
+
+    async def dump(self, keys: Sequence[bytes]) -> Batch:
+        """Read the keys that still exist. Raises UnreadableError.
+
+        The expiry is read before and after the value, to notice a write that replaces both. A transaction
+        would not do, because a full Redis refuses it.
+        """
+        batch = Batch()
+        for _ in range(_READ_ATTEMPTS):
+            if keys:
+                keys = await self._dump_into(batch, keys)
+        return batch
+
+    async def _dump_into(self, batch: Batch, keys: Sequence[bytes]) -> list[bytes]:
+        """Add keys to a batch, and return those whose expiry has changed meanwhile."""
+        await self.clock.synchronize(keys[0])
+        read_expiry = self.clock.expiry_command
+        before, payloads, after = await self.call_each(keys, read_expiry, b"DUMP", read_expiry)
+        base_ms = self.clock.expiry_base_ms
+        torn = []
+        for key, payload in payloads.items():
+            reply = after[key]
+            if payload is None or reply == _NO_KEY:
+                continue
+            if not isinstance(payload, bytes):
+                raise self._unreadable(key, payload)
+            batch.payloads[key] = payload
+            if reply != -1:
+                batch.expiries[key] = self._expiry(key, reply, base_ms)
+            elif key in batch.expiries:
+                del batch.expiries[key]
+            if before[key] != reply:
+                earlier_ms = self._expiry(key, before[key], base_ms)
+                if not self.clock.is_same_expiry(earlier_ms, batch.expiries.get(key, 0)):
+                    torn.append(key)
+        return torn
+
+    async def read_expiry(self, key: bytes) -> int | None:
+        """Return the time at which a key expires, 0 if it does not, or None if it is gone."""
+        await self.clock.synchronize(key)
+        (replies,) = await self.call_each([key], self.clock.expiry_command)
+        return None if replies[key] == _NO_KEY else self._expiry(key, replies[key], self.clock.expiry_base_ms)
+
+    async def read_in_chunks(self, key: bytes) -> Fingerprint:
+        digest = await self.on_owner(key, partial(read_digest, key=key))
+        return Fingerprint(digest, await self.read_expiry(key) or 0)
+
+    def _expiry(self, key: bytes, reply: Reply, base_ms: int) -> int:
+        if not isinstance(reply, int):
+            raise self._unreadable(key, reply)
+        return base_ms + reply if reply >= 0 else 0
+
+    def _unreadable(self, key: bytes, reply: Reply) -> UnreadableError:
+        return UnreadableError(
+            f"cannot read {text_of(key)} on {self.cluster.seed}: {reply!s:.200}",
+            [f"The tool needs INFO, SCAN, DUMP and PTTL on {self.name}."],
+        )
+
+
+@asynccontextmanager
+async def open_source(address: Address, credentials: Credentials) -> AsyncIterator[Cluster]:
+    """Connect to a cluster, or to one server.
+
+    The work ends if that server goes away. It may come back with older values, or with none.
+    """
+    address = await client_port_address(address, credentials)
+    async with connected(address, credentials) as link:
+        if parse_info(expect_text(await link.call("INFO"))).get("cluster_enabled") != "1":
+            yield SingleConnection(link)
+            return
+    async with open_cluster(address, credentials) as cluster:
+        yield cluster
+
+
+async def _count_keys(node: Client) -> dict[int, int]:
+    return keys_by_database(parse_info(expect_text(await node.call("INFO", "keyspace"))))
+
+
+def _guess_size(type_name: Reply, length: Reply) -> int:
+    if not isinstance(length, int):
+        return _GUESSED_VALUE_BYTES
+    return length if type_name == b"string" else max(length * _GUESSED_ELEMENT_BYTES, _GUESSED_VALUE_BYTES)

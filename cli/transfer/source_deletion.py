@@ -1,0 +1,194 @@
+"""Delete copied keys from the source of an import, unless they have changed since the copy.
+
+The comparison and the deletion are atomic. A script is the first choice, because it decides for each key,
+and works on a full server. WATCH serves for sources without scripts, and for values that are read in chunks.
+
+A deletion whose reply is lost is not sent again. A client may have created the key anew, and that value would
+pass for an update of the moved one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from shoal.cli.console.output import text_of
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Argument, Command
+from shoal.cli.network.replies import Reply
+from shoal.cli.topology.discovery import expect_list
+from shoal.cli.transfer.dataset import Dataset
+from shoal.cli.transfer.fingerprints import FOOTER_BYTES, payload_digest
+from shoal.cli.transfer.journal import Entry
+from shoal.cli.transfer.router import Failures, temporary_error
+from shoal.cluster.slots import key_slot
+
+_WATCHED_KEYS = 128
+"""The time of WATCH grows with the square of this."""
+# All keys are compared before the first is deleted, which may change a time series that it feeds.
+_DELETE_UNCHANGED = f"""
+local expiry_command, base, tolerance = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+local unchanged, changed = {{}}, {{}}
+for index, key in ipairs(KEYS) do
+    local payload = redis.call('DUMP', key)
+    if payload then
+        local expiry = redis.call(expiry_command, key)
+        expiry = expiry < 0 and 0 or base + expiry
+        local is_same = redis.sha1hex(string.sub(payload, 1, -{FOOTER_BYTES + 1})) == ARGV[2 * index + 2]
+            and math.abs(expiry - tonumber(ARGV[2 * index + 3])) <= tolerance
+        table.insert(is_same and unchanged or changed, key)
+    else
+        table.insert(changed, key)
+    end
+end
+for _, key in ipairs(unchanged) do
+    if type(redis.pcall('UNLINK', key)) ~= 'number' then redis.call('DEL', key) end
+end
+return changed
+"""
+
+
+async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[Entry]:
+    """Delete one batch, and return the entries of the keys that have changed, are gone or were not reached.
+
+    Raises ReplyError if the source allows no safe way to delete.
+    """
+    if not entries:
+        return []
+    await source.clock.synchronize(entries[0].key)
+    deletion = _Deletion(source, entries)
+    if any(entry.source.is_chunked for entry in entries):
+        deletion.refused += entries
+    else:
+        await source.on_owners([entry.key for entry in entries], deletion.run_script)
+    for group in _group_by_slot(source, deletion.refused):
+        for start in range(0, len(group), _WATCHED_KEYS):
+            await deletion.run_watched(group[start : start + _WATCHED_KEYS])
+    survivors, _ = await compare_with_source(source, deletion.in_doubt)
+    return deletion.changed + survivors
+
+
+def _group_by_slot(source: Dataset, entries: Sequence[Entry]) -> list[list[Entry]]:
+    """Group the keys that one command may name. Those of an open slot can be on two nodes."""
+    if not source.is_sharded:
+        return [list(entries)]
+    open_slots = {slot for node in source.cluster.view.primaries for slot, _ in node.entry.migrating}
+    groups: dict[int | bytes, list[Entry]] = {}
+    for entry in entries:
+        slot = key_slot(entry.key)
+        groups.setdefault(entry.key if slot in open_slots else slot, []).append(entry)
+    return list(groups.values())
+
+
+class _Deletion:
+    """Deletes the keys of one batch, and collects those that may remain."""
+
+    def __init__(self, source: Dataset, entries: Sequence[Entry]) -> None:
+        self._source = source
+        self._entries = {entry.key: entry for entry in entries}
+        self._command = "UNLINK"
+        self.changed: list[Entry] = []
+        self.refused: list[Entry] = []
+        """The script cannot delete these."""
+        self.in_doubt: list[Entry] = []
+        """The reply to their deletion was lost."""
+
+    async def run_script(self, link: KeyClient, keys: Sequence[bytes]) -> Failures:
+        entries = [self._entries[key] for key in keys]
+        groups = _group_by_slot(self._source, entries)
+        replies = await self._send_once(link, list(map(self._script_call, groups)), entries)
+        failures: Failures = {}
+        for group, reply in zip(groups, replies, strict=False):
+            if error := temporary_error([reply]):
+                failures |= {entry.key: error for entry in group}
+            elif isinstance(reply, ReplyError):
+                self.refused += group
+            else:
+                changed = {key for key in expect_list(reply, "deleting keys") if isinstance(key, bytes)}
+                self.changed += [entry for entry in group if entry.key in changed]
+        return failures
+
+    def _script_call(self, entries: Sequence[Entry]) -> Command:
+        clock = self._source.clock
+        arguments: list[Argument] = [clock.expiry_command, clock.expiry_base_ms, clock.tolerance_ms]
+        for entry in entries:
+            arguments += entry.source
+        return ("EVAL", _DELETE_UNCHANGED, len(entries), *(entry.key for entry in entries), *arguments)
+
+    async def run_watched(self, entries: Sequence[Entry]) -> None:
+        """Delete in a transaction. One hot key aborts it for all, so each half then gets its own."""
+        aborted = await self._source.on_owner(entries[0].key, partial(self._run_transaction, entries))
+        if len(entries) == 1:
+            self.changed += aborted
+            return
+        for half in filter(None, (aborted[::2], aborted[1::2])):
+            await self.run_watched(half)
+
+    async def _run_transaction(self, entries: Sequence[Entry], link: KeyClient) -> list[Entry]:
+        """Compare and delete keys under WATCH. If that is aborted, return those that were to be deleted."""
+        await link.call("WATCH", *(entry.key for entry in entries))
+        unchanged, changed = await compare_with_source(self._source, entries)
+        types = await link.call_many([("TYPE", entry.key) for entry in unchanged])
+        streams = [entry for entry, type_name in zip(unchanged, types, strict=True) if type_name == b"stream"]
+        await link.call("MULTI")  # alone, because without it the deletions would be unconditional
+        dumps = [("DUMP", entry.key) for entry in streams]
+        deletions = [(self._command, entry.key) for entry in unchanged]
+        replies = await self._send_once(link, [*dumps, *deletions, ("EXEC",)], unchanged)
+        if error := next((reply for reply in replies if isinstance(reply, ReplyError)), None):
+            if self._command == "DEL" or temporary_error([error]):
+                raise error
+            self._command = "DEL"
+            return await self._run_transaction(entries, link)
+        self.changed += changed
+        if not replies:
+            return []
+        if replies[-1] is None:
+            return unchanged
+        self.changed += await _restore_changed(
+            self._source, streams, expect_list(replies[-1], "deleting keys")
+        )
+        return []
+
+    async def _send_once(self, link: KeyClient, commands: list[Command], entries: list[Entry]) -> list[Reply]:
+        """Send the commands that delete these keys. If the replies are lost, there are none."""
+        try:
+            return await link.call_many(commands, timeout=self._source.timeout)
+        except ConnectionLostError:
+            self.in_doubt += entries
+            return []
+
+
+async def _restore_changed(
+    source: Dataset, streams: Sequence[Entry], payloads: Sequence[Reply]
+) -> list[Entry]:
+    """Put back the deleted streams whose last payload differs from their copy, and return them.
+
+    WATCH does not notice a change to a consumer group, so the transaction dumps each stream that it deletes.
+    """
+    changed = []
+    for entry, payload in zip(streams, payloads, strict=False):
+        if isinstance(payload, bytes) and payload_digest(payload) != entry.source.digest:
+            ttl_ms = source.clock.ttl_ms(entry.source.expiry_ms)
+            replies = await source.call({entry.key: [("RESTORE", entry.key, ttl_ms, payload)]})
+            if isinstance(error := replies[entry.key][0], ReplyError):
+                raise CliError(
+                    f"the target lacks the last change to the consumer groups of {text_of(entry.key)}, "
+                    f"because the source refuses to restore it: {error}"
+                ) from error
+            changed.append(entry)
+    return changed
+
+
+async def compare_with_source(source: Dataset, entries: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
+    """Return the entries whose keys are unchanged, and those whose keys have changed or are gone."""
+    batch = await source.dump([entry.key for entry in entries if not entry.source.is_chunked])
+    current = {value.key: value.fingerprint for value in batch.values()}
+    unchanged: list[Entry] = []
+    changed: list[Entry] = []
+    for entry in entries:
+        if entry.source.is_chunked and await source.read_expiry(entry.key) is not None:
+            current[entry.key] = await source.read_in_chunks(entry.key)
+        is_same = entry.key in current and source.is_same(entry.source, current[entry.key])
+        (unchanged if is_same else changed).append(entry)
+    return unchanged, changed
