@@ -242,7 +242,7 @@ def test_fix_sets_the_copy_aside_after_an_aborted_move(popped):
     popped.assert_job_is_gone()
     assert popped.ask(popped.source, "LRANGE", conflict["saved_as"], 0, -1) == ["job"]
     popped.ask(popped.source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", popped.target.id)
-    popped.run_until(lambda: popped.owner_of(0) is popped.target, "the slot moves")
+    popped.run_until(lambda: popped.source.view.slot_owner[0].id == popped.target.id, "the slot moves")
     popped.settle()
     assert not any(node.server.context.keys_in_doubt.all() for node in popped.nodes)
 
