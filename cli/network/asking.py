@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from shoal.cli.errors import ReplyError
-from shoal.cli.network.client import CALL_TIMEOUT, Argument, Client, Command
+from shoal.cli.network.client import CALL_TIMEOUT, Argument, Client, Command, Pipeline
 from shoal.cli.network.replies import Reply
 
 
@@ -27,7 +25,7 @@ class AskingClient:
             raise reply
         return reply
 
-    async def call_many(self, commands: Sequence[Command], *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
+    async def call_many(self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
         pipeline: list[Command] = []
         positions = []
         for command in commands:

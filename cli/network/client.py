@@ -14,6 +14,7 @@ import trio
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import encode_command
+from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
 from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
@@ -21,11 +22,12 @@ from shoal.support.error_texts import KnownError
 
 Argument = bytes | str | int
 Command = Sequence[Argument]
+Pipeline = Sequence[Command] | CommandTable
 
 CONNECT_TIMEOUT = 5.0
 CALL_TIMEOUT = 15.0
 _RECEIVE_BYTES = 65536
-_LARGE_REPLIES = Limits(bulk=4 << 30, total=5 << 30)
+_LARGE_REPLIES = Limits(bulk=4 << 30, total=5 << 30, elements=1 << 30)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,14 +96,14 @@ class Client:
             await self.call("SELECT", database)
             self._database = database
 
-    async def call_many(self, commands: Sequence[Command], *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
+    async def call_many(self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
         """Send a pipeline and return its replies, with errors as values. `timeout` is in seconds."""
         if not commands:
             return []
         async with self._lock:
             return await self._exchange(commands, timeout)
 
-    async def _exchange(self, commands: Sequence[Command], timeout: float) -> list[Reply]:
+    async def _exchange(self, commands: Pipeline, timeout: float) -> list[Reply]:
         """Send a pipeline and read its replies. A failure or cancellation leaves the client unusable."""
         if not self.is_usable:
             raise ConnectionLostError(f"lost the connection to {self.address}")
@@ -139,7 +141,9 @@ class Client:
         await self._stream.aclose()
 
 
-def _encode(commands: Sequence[Command]) -> bytes:
+def _encode(commands: Pipeline) -> bytes:
+    if isinstance(commands, CommandTable):
+        return commands.encode()
     try:
         # The stub of hiredis allows only tuples of one item.
         return b"".join(map(hiredis.pack_command, map(tuple, commands)))  # type: ignore[arg-type]

@@ -196,6 +196,10 @@ class ReplyParser:
 
 def _parse_short_values(data: bytes, at_most: int) -> tuple[list[Reply], int]:
     """Parse values up to the first that is not short, whole and plain. Returns them and their size."""
+    first = data.partition(b"\r\n")[0]
+    repeats = min(len(data) // (len(first) + 2), at_most)
+    if first in _COMMON_REPLIES and data.startswith((first + b"\r\n") * repeats):
+        return [_COMMON_REPLIES[first]] * repeats, (len(first) + 2) * repeats
     lines = data.split(b"\r\n", 2 * at_most)[:-1]
     remaining = iter(lines)
     values: list[Reply] = []

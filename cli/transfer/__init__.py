@@ -4,6 +4,7 @@
 - router.py, dataset.py, clock.py: one side, a server or a cluster, which may reshard or fail over.
 - scan.py: listing its keys without missing one.
 - formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.
+- plain_strings.py: the faster way for short strings. request_limits.py: values that can never be sent.
 - comparison.py, digests.py, large_values.py: comparing values, and reading large ones in chunks.
 - key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
 - importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.

@@ -13,13 +13,16 @@ from typing import Any, NamedTuple
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.value_comparison import reader_for
-from shoal.cli.network.client import Command
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Command, Pipeline
+from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import both
 from shoal.cli.transfer.clock import TOLERANCE_MS
 from shoal.cli.transfer.dataset import Batch, Dataset, UnreadableError
 from shoal.cli.transfer.digests import read_any_digest
 from shoal.cli.transfer.fingerprints import FOOTER_BYTES
+from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_strings
 from shoal.support.error_texts import KnownError
 
 _PIPELINED_TYPES = frozenset({b"string", b"list", b"set", b"hash", b"zset", b"stream"})
@@ -60,6 +63,40 @@ class Comparison:
 
     async def find_doubtful(self, batch: Batch) -> list[bytes]:
         """Return the keys of a batch from A whose payload or expiry is not the same on B. Uses only B."""
+        strings = plain_strings(batch.payloads)
+        doubtful = await self._find_doubtful_strings(strings, batch.expiries) if strings else []
+        if len(strings) < len(batch):
+            doubtful += await self._find_doubtful_payloads(batch.without(strings))
+        return doubtful
+
+    async def _find_doubtful_strings(
+        self, strings: dict[bytes, bytes], expiries: dict[bytes, int]
+    ) -> list[bytes]:
+        """Read just enough of each key to see a longer value, so that its size need not be known."""
+        clock = self._b.clock
+
+        def build(_: KeyClient, keys: list[bytes]) -> Pipeline:
+            read_start = (b"GETRANGE", keys, b"0", b"%d" % MAX_BYTES)
+            return CommandTable(len(keys), read_start, (clock.expiry_command, keys))
+
+        await clock.synchronize(next(iter(strings)))
+        values, times = await self._b.call_columns(strings, build, width=2)
+        base_ms = clock.expiry_base_ms
+        doubtful = []
+        for key, time in times.items():
+            if key in expiries:
+                is_same = (
+                    isinstance(time, int)
+                    and time >= 0
+                    and self._is_same_expiry(expiries[key], base_ms + time)
+                )
+            else:
+                is_same = time == -1
+            if not is_same or values[key] != strings[key]:
+                doubtful.append(key)
+        return doubtful
+
+    async def _find_doubtful_payloads(self, batch: Batch) -> list[bytes]:
         groups = await self._b.split(batch.keys)
         doubtful = set(groups.large)
         for keys in groups.small:
@@ -168,7 +205,9 @@ async def _read_metadata(side: Dataset, keys: Sequence[bytes]) -> dict[bytes, _M
 async def _read_contents(side: Dataset, types: Mapping[bytes, bytes]) -> dict[bytes, object]:
     """Read whole values in a canonical form. An error stands for a value that cannot be read."""
     readers = {key: reader_for(type_name) for key, type_name in types.items()}
-    (replies,) = await side.call_columns(list(types), lambda _, keys: [[readers[k].command(k) for k in keys]])
+    (replies,) = await side.call_columns(
+        list(types), lambda _, keys: [readers[key].command(key) for key in keys]
+    )
     contents: dict[bytes, object] = {}
     fields: dict[bytes, list[bytes]] = {}
     for key, reply in replies.items():
@@ -210,7 +249,7 @@ async def _read_field_expiries(side: Dataset, fields: Mapping[bytes, list[bytes]
     def command(key: bytes) -> Command:
         return (b"HPEXPIRETIME", key, b"FIELDS", len(fields[key]), *fields[key])
 
-    (replies,) = await side.call_columns(list(fields), lambda _, keys: [list(map(command, keys))])
+    (replies,) = await side.call_columns(list(fields), lambda _, keys: list(map(command, keys)))
     found: dict[bytes, object] = {}
     for key, reply in replies.items():
         if isinstance(reply, list):

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequen
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import filterfalse
 from typing import NamedTuple
 
 from shoal.cli.console.output import text_of
@@ -27,7 +28,7 @@ from shoal.cli.transfer.router import Router
 _BATCH_BYTES = 1 << 20
 """The memory that the keys of one batch take on the server, unless it has only one."""
 _LARGE_BYTES = 4 << 20
-_BATCH_KEYS = 4000
+_BATCH_KEYS = 5000
 _GUESSED_ELEMENT_BYTES = 256
 _GUESSED_VALUE_BYTES = 64 << 10
 _READ_ATTEMPTS = 3
@@ -76,9 +77,8 @@ class Batch:
         payloads = {key: self.payloads[key] for key in keys}
         return Batch(payloads, {key: self.expiries[key] for key in payloads if key in self.expiries})
 
-    def without(self, keys: Iterable[bytes]) -> Batch:
-        unwanted = self.payloads.keys() & keys
-        return self.only(key for key in self.payloads if key not in unwanted) if unwanted else self
+    def without(self, keys: Collection[bytes]) -> Batch:
+        return self.only(filterfalse(set(keys).__contains__, self.payloads)) if keys else self
 
     def values(self) -> list[Value]:
         return [
@@ -139,7 +139,7 @@ class Dataset(Router):
         """
         if not keys:
             return {}
-        (sizes,) = await self.call_columns(keys, lambda _, some: [[(b"MEMORY", b"USAGE", k) for k in some]])
+        (sizes,) = await self.call_each(keys, b"MEMORY USAGE")
         if not isinstance(sizes[keys[0]], ReplyError):
             return {key: size if isinstance(size, int) else 0 for key, size in sizes.items()}
         (types,) = await self.call_each(keys, b"TYPE")

@@ -12,6 +12,8 @@ from shoal.cli.network.replies import Reply
 FOOTER_BYTES = 10
 """A DUMP payload ends with its format's version and a checksum, which differ between servers."""
 _CHUNKED = "chunks:"
+_EMPTY_SHA1 = sha1(usedforsecurity=False)
+"""Copying it is faster than having OpenSSL look up the algorithm."""
 
 
 class Fingerprint(NamedTuple):
@@ -34,7 +36,9 @@ def payload_digest(payload: bytes) -> str:
 
     Equal values can have different payloads: DUMP lists a hash or a set in the order of its table.
     """
-    return sha1(memoryview(payload)[:-FOOTER_BYTES], usedforsecurity=False).hexdigest()
+    digest = _EMPTY_SHA1.copy()
+    digest.update(payload[:-FOOTER_BYTES])
+    return digest.hexdigest()
 
 
 def expiry_of(reply: Reply) -> int:

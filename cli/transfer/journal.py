@@ -13,6 +13,7 @@ import marshal
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from itertools import repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,6 +25,7 @@ _ROWS_AT_ONCE = 900
 _MARSHAL_VERSION = 4
 _SCHEMA = """
 PRAGMA page_size = 1024;
+PRAGMA secure_delete = OFF;
 PRAGMA cache_size = -8000;
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA journal_mode = WAL;
@@ -32,7 +34,7 @@ PRAGMA wal_autocheckpoint = 50000;
 CREATE TABLE IF NOT EXISTS copies (
     key BLOB UNIQUE, source_digest, source_expiry, target_digest, target_expiry, term, is_created, run
 );
-CREATE TABLE IF NOT EXISTS log (rows BLOB, run);
+CREATE TABLE IF NOT EXISTS records (record BLOB, run);
 """
 _PUT = """
 INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
@@ -40,10 +42,6 @@ INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE S
     target_digest = excluded.target_digest, target_expiry = excluded.target_expiry,
     term = excluded.term, is_created = excluded.is_created, run = excluded.run
 """
-
-
-Row = tuple[bytes, str, int, str, int, str, bool]
-"""An `Entry` with its fingerprints flattened, which is faster to create."""
 
 
 class Entry(NamedTuple):
@@ -56,6 +54,30 @@ class Entry(NamedTuple):
     """The run ID and replication ID of the primary that confirmed the write. Empty while it is under way."""
     is_created: bool = False
     """Whether the target lacked the key. If so, any other value there is newer than the copy."""
+
+
+class Record(NamedTuple):
+    """The fields of many entries, as one list each. That is much faster to build and to store."""
+
+    keys: list[bytes]
+    source_digests: list[str]
+    source_expiries: list[int]
+    target_digests: list[str]
+    target_expiries: list[int]
+    incarnations: list[str]
+    are_created: list[bool]
+
+    @classmethod
+    def of(cls, *entries: Entry) -> Record:
+        return cls(
+            [each.key for each in entries],
+            [each.source.digest for each in entries],
+            [each.source.expiry_ms for each in entries],
+            [each.target.digest for each in entries],
+            [each.target.expiry_ms for each in entries],
+            [each.incarnation for each in entries],
+            [each.is_created for each in entries],
+        )
 
 
 class Journal:
@@ -72,42 +94,41 @@ class Journal:
 
     @property
     def is_empty(self) -> bool:
-        return self._is_discarded or not (self._has_rows("copies") or self._has_rows("log"))
+        return self._is_discarded or not (self._has_rows("copies") or self._has_rows("records"))
 
     def _has_rows(self, table: str) -> bool:
         return self._database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone() is not None
 
     def put(self, entries: Iterable[Entry]) -> None:
-        rows = [(each.key, *each.source, *each.target, each.incarnation, each.is_created) for each in entries]
+        record = Record.of(*entries)
         with self._database:
-            self._append(rows)
-        self._logged_incarnations.update(row[5] for row in rows)
+            self._append(record)
+        self._logged_incarnations.update(record.incarnations)
 
-    def begin_write(self, rows: list[Row]) -> None:
+    def begin_write(self, pending: Record) -> None:
         """Record keys that are about to be sent. The next call must be `end_write`, or the run must end."""
         with self._database:
-            self._append(rows)
+            self._append(pending)
 
-    def end_write(self, confirmed: list[Row]) -> None:
+    def end_write(self, written: Record) -> None:
         """Replace the record of `begin_write` with the keys that were written."""
         with self._database:
-            self._database.execute("DELETE FROM log WHERE rowid = (SELECT max(rowid) FROM log)")
-            self._append(confirmed)
-        self._logged_incarnations.update([row[5] for row in confirmed])
+            self._database.execute("DELETE FROM records WHERE rowid = (SELECT max(rowid) FROM records)")
+            self._append(written)
+        self._logged_incarnations.update(written.incarnations)
 
-    def _append(self, rows: list[Row]) -> None:
-        if rows:
-            self._database.execute(
-                "INSERT INTO log VALUES (?, ?)", (marshal.dumps(rows, _MARSHAL_VERSION), self._run)
-            )
+    def _append(self, record: Record) -> None:
+        if record.keys:
+            encoded = marshal.dumps(tuple(record), _MARSHAL_VERSION)
+            self._database.execute("INSERT INTO records VALUES (?, ?)", (encoded, self._run))
 
     def _merge_log(self) -> None:
-        query = "SELECT rowid, rows, run FROM log ORDER BY rowid LIMIT 1"
-        while record := self._database.execute(query).fetchone():
-            position, rows, run = record
+        query = "SELECT rowid, record, run FROM records ORDER BY rowid LIMIT 1"
+        while row := self._database.execute(query).fetchone():
+            position, encoded, run = row
             with self._database:
-                self._database.executemany(_PUT, [(*row, run) for row in _decode(rows)])
-                self._database.execute("DELETE FROM log WHERE rowid = ?", (position,))
+                self._database.executemany(_PUT, zip(*_decode(encoded), repeat(run), strict=False))
+                self._database.execute("DELETE FROM records WHERE rowid = ?", (position,))
         self._logged_incarnations.clear()
 
     def expiries(self) -> Iterator[dict[bytes, int]]:
@@ -116,8 +137,9 @@ class Journal:
             for entries in self.batches():
                 yield {entry.key: entry.source.expiry_ms for entry in entries}
         else:  # a key that came twice would have been looked up
-            for (rows,) in self._database.execute("SELECT rows FROM log"):
-                yield {row[0]: row[2] for row in _decode(rows)}
+            for (encoded,) in self._database.execute("SELECT record FROM records"):
+                record = _decode(encoded)
+                yield dict(zip(record.keys, record.source_expiries, strict=True))
 
     def find(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:
         if keys:
@@ -193,9 +215,9 @@ def open_journal(path: Path | None) -> Iterator[Journal]:
             path.unlink(missing_ok=True)
 
 
-def _decode(record: bytes) -> list[Row]:
+def _decode(encoded: bytes) -> Record:
     try:
-        return [*marshal.loads(record)]
+        return Record(*marshal.loads(encoded))
     except (EOFError, TypeError, ValueError) as problem:
         raise sqlite3.DatabaseError("a record of its log is damaged") from problem
 

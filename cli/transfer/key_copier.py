@@ -91,7 +91,8 @@ class KeyCopier:
 
     async def send(self, batch: Batch) -> Batch:
         """Create the keys that the target lacks, and return the others."""
-        return await with_grace_period(GRACE_SECONDS, partial(self._create, batch.without(self.conflicts)))
+        undecided = batch.without(self.conflicts.intersection(batch.payloads))
+        return await with_grace_period(GRACE_SECONDS, partial(self._create, undecided))
 
     async def resolve(self, batch: Batch) -> None:
         await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch.keys, batch))
@@ -108,8 +109,8 @@ class KeyCopier:
     async def _create(self, batch: Batch) -> Batch:
         (exists,) = await self._target.call_each(batch.keys, b"EXISTS")
         others = [key for key, reply in exists.items() if reply != 0]
-        others += await self._writer.write(batch.without(others), replace=self._replace, is_created=True)
-        return batch.only(others)
+        written = await self._writer.write(batch.without(others), replace=self._replace, is_created=True)
+        return batch.only(others + written.existing)
 
     async def _copy_batch(self, keys: Sequence[bytes], batch: Batch) -> None:
         """Apply this module's rules to keys. `batch` has those that the source still has."""
@@ -133,9 +134,10 @@ class KeyCopier:
             else:
                 doubtful.append(value)
         self._journal.put(arrived)
-        existing = await self._writer.write(Batch.of(absent), replace=self._replace, is_created=True)
-        doubtful += batch.only(existing).values()
-        await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
+        created = await self._writer.write(Batch.of(absent), replace=self._replace, is_created=True)
+        doubtful += batch.only(created.existing).values()
+        overwritten = await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
+        self._journal.remove(created.unsupported + overwritten.unsupported)
         for value in await self._adopt_equal(doubtful, entries):
             await self._update(value, entries.get(value.key))
 

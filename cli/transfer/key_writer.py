@@ -10,12 +10,14 @@ from collections.abc import Sequence
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command
+from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
 from shoal.cli.transfer.dataset import Batch, Value
-from shoal.cli.transfer.fingerprints import FOOTER_BYTES, UNKNOWN, Fingerprint, expiry_of, payload_digest
-from shoal.cli.transfer.journal import Entry, Journal, Row
+from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
+from shoal.cli.transfer.journal import Entry, Journal, Record
 from shoal.cli.transfer.large_values import read_digest
-from shoal.cli.transfer.payload_writer import PayloadWriter, refusal
+from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
+from shoal.cli.transfer.plain_strings import MAX_BYTES, uncompressed_digest
 from shoal.cli.transfer.router import temporary_error
 
 
@@ -28,37 +30,25 @@ class KeyWriter:
         self._target = payloads.target
         self._journal = journal
 
-    async def write(self, batch: Batch, *, replace: bool, is_created: bool) -> list[bytes]:
-        """Write keys, and return those that exist already. Raises ReplyError if the target refuses one."""
+    async def write(self, batch: Batch, *, replace: bool, is_created: bool) -> Written:
+        """Write a batch. Raises ReplyError if the target refuses a key that it could hold."""
         if not batch:
-            return []
-        payloads, expiries = batch.payloads, batch.expiries
-        digests = {key: payload_digest(payload) for key, payload in payloads.items()}
-        self._journal.begin_write(
-            [(key, digest, expiries.get(key, 0), "", 0, "", is_created) for key, digest in digests.items()]
-        )
-        read_back = (b"DUMP", b"PEXPIRETIME") if expiries else (b"DUMP",)
+            return Written()
+        pending = _pending_record(batch, is_created)
+        self._journal.begin_write(pending)
+        read_back = (b"DUMP", b"PEXPIRETIME") if batch.expiries else (b"DUMP",)
         written = await self._payloads.write(batch, replace=replace, read_back=read_back)
-        copies, copy_expiries = written.read_back[0], written.read_back[-1]
-        rows: list[Row] = []
-        for key, incarnation in written.incarnations.items():
-            digest = digests[key]
-            copy = copies[key]
-            is_verbatim = isinstance(copy, bytes) and copy[:-FOOTER_BYTES] == payloads[key][:-FOOTER_BYTES]
-            copy_digest = digest if is_verbatim else _digest(copy)
-            expiry_ms = expiries.get(key, 0)
-            copy_expiry_ms = expiry_of(copy_expiries[key]) if expiry_ms else 0
-            rows.append((key, digest, expiry_ms, copy_digest, copy_expiry_ms, incarnation, is_created))
-        self._journal.end_write(rows)
-        self._journal.remove(written.unsupported)
+        if len(written.incarnations) < len(batch):
+            pending = _pending_record(batch.only(written.incarnations), is_created)
+        self._journal.end_write(_confirmed_record(pending, written))
         if written.refusals:
             raise written.refusals[0]
-        return written.existing
+        return written
 
     async def write_staged(self, value: Value, *, replace: bool, is_created: bool) -> None:
         """Give a staged value its real name. If that is taken, the key stays unconfirmed for a retry."""
         key = value.key
-        self._journal.begin_write([(key, *value.fingerprint, *UNKNOWN, "", is_created)])
+        self._journal.begin_write(Record.of(Entry(key, value.fingerprint, UNKNOWN, "", is_created)))
         incarnations = self._target.incarnations
         replies = (await self._target.call({key: self._rename_commands(value, replace)}))[key]
         outcome = replies[1]
@@ -67,7 +57,7 @@ class KeyWriter:
         is_confirmed = is_written and incarnations == self._target.incarnations
         incarnation = self._target.incarnation_of(key) if is_confirmed else ""
         copy = _pop_fingerprint(value, replies) if is_written else UNKNOWN
-        self._journal.end_write([(key, *value.fingerprint, *copy, incarnation, is_created)])
+        self._journal.end_write(Record.of(Entry(key, value.fingerprint, copy, incarnation, is_created)))
         if not is_written and outcome != 0:
             raise refusal(key, outcome)
 
@@ -118,7 +108,7 @@ class KeyWriter:
         """Return the key's fingerprint on the target, if the import wrote that value."""
         if entry.target != UNKNOWN:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
-            if current == entry.target:
+            if entry.target in (current, await _as_uncompressed(link, entry.key, current)):
                 return current
         may_have_arrived_unconfirmed = not entry.incarnation and entry.source != UNKNOWN
         if may_have_arrived_unconfirmed:
@@ -131,8 +121,8 @@ class KeyWriter:
         """Build the commands that overwrite a key and read it back."""
         if value.staged_as:
             return self._rename_commands(value, replace=True)
-        restore = self._payloads.commands(link, Batch.of([value]), [value.key], replace=True)
-        return [*restore, *_read_back_commands(value)]
+        restore = self._payloads.restore_template(link, Batch.of([value]), [value.key], replace=True)
+        return [*CommandTable(1, restore), *_read_back_commands(value)]
 
     def _rename_commands(self, value: Value, replace: bool) -> list[Command]:
         name = value.staged_as
@@ -144,6 +134,35 @@ class KeyWriter:
         ]
 
 
+def _pending_record(batch: Batch, is_created: bool) -> Record:
+    size = len(batch)
+    return Record(
+        keys=batch.keys,
+        source_digests=list(map(payload_digest, batch.payloads.values())),
+        source_expiries=[batch.expiries.get(key, 0) for key in batch.payloads],
+        target_digests=[UNKNOWN.digest] * size,
+        target_expiries=[UNKNOWN.expiry_ms] * size,
+        incarnations=[""] * size,
+        are_created=[is_created] * size,
+    )
+
+
+def _confirmed_record(pending: Record, written: Written) -> Record:
+    """Add the copies' fingerprints and primaries to the record of keys that were all written."""
+    digests = pending.source_digests
+    expiries = pending.source_expiries
+    if copies := written.read_back[0]:
+        digests = digests.copy()
+        expiries = expiries.copy()
+        for index, key in enumerate(pending.keys):
+            if key in copies:
+                digests[index] = _digest(copies[key])
+                if expiries[index]:
+                    expiries[index] = expiry_of(written.read_back[1][key])
+    incarnations = [written.incarnations[key] for key in pending.keys]
+    return pending._replace(target_digests=digests, target_expiries=expiries, incarnations=incarnations)
+
+
 async def read_fingerprint(link: KeyClient, key: bytes, *, in_chunks: bool) -> Fingerprint:
     """Read the fingerprint of one key on the target."""
     digest = await read_digest(link, key) if in_chunks else _digest(await link.call("DUMP", key))
@@ -151,6 +170,17 @@ async def read_fingerprint(link: KeyClient, key: bytes, *, in_chunks: bool) -> F
     if error := temporary_error(replies):
         raise error
     return Fingerprint(digest, expiry_of(replies[0]))
+
+
+async def _as_uncompressed(link: KeyClient, key: bytes, current: Fingerprint) -> Fingerprint:
+    """Return the fingerprint that a key has in the journal if it was written as a plain string.
+
+    Those are not read back, and the target may compress one that the source did not.
+    """
+    (string,) = await link.call_many([("GETRANGE", key, 0, MAX_BYTES)])
+    if isinstance(string, bytes) and 0 < len(string) <= MAX_BYTES:
+        return current._replace(digest=uncompressed_digest(string))
+    return current
 
 
 def _read_back_commands(value: Value) -> list[Command]:

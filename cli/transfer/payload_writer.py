@@ -1,17 +1,19 @@
-"""Write DUMP payloads with RESTORE, each in the format of the primary that gets it."""
+"""Write DUMP payloads, each in the format of the primary that gets it. Plain strings go as SET."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from dataclasses import dataclass, field
 
 from shoal.cli.console.output import Json, Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
-from shoal.cli.network.client import Command
+from shoal.cli.network.client import Pipeline
+from shoal.cli.network.command_table import CommandTable, Template
 from shoal.cli.network.replies import Reply
 from shoal.cli.transfer.dataset import Batch, Dataset
+from shoal.cli.transfer.plain_strings import plain_strings
 from shoal.cli.transfer.router import Column
 from shoal.support.error_texts import KnownError
 
@@ -46,15 +48,17 @@ class Unsupported:
         return {"unsupported_keys": self.total, "unsupported": names}
 
 
-class Written(NamedTuple):
+@dataclass(slots=True)
+class Written:
     """What became of a batch."""
 
-    incarnations: dict[bytes, str]
+    incarnations: dict[bytes, str] = field(default_factory=dict)
     """The keys that were written, each with the incarnation of the primary that confirmed it."""
-    existing: list[bytes]
-    unsupported: list[bytes]
-    refusals: list[ReplyError]
-    read_back: list[Column]
+    existing: list[bytes] = field(default_factory=list)
+    unsupported: list[bytes] = field(default_factory=list)
+    refusals: list[ReplyError] = field(default_factory=list)
+    read_back: list[Column] = field(default_factory=list)
+    """The replies for the keys that needed RESTORE. The others have exactly the source's value and expiry."""
 
 
 class PayloadWriter:
@@ -67,25 +71,66 @@ class PayloadWriter:
         self.source = source
         self.target = target
         self._keeps_times = keeps_times
+        self._may_set = True
         self.unsupported = Unsupported()
 
     async def write(self, batch: Batch, *, replace: bool, read_back: Sequence[bytes] = ()) -> Written:
         """Write a batch. The commands named in `read_back` run on each key right after its RESTORE."""
-        incarnations: dict[bytes, str] = {}
-
-        def build(link: KeyClient, keys: Sequence[bytes]) -> list[Sequence[Command]]:
-            incarnations.update(dict.fromkeys(keys, self.target.primary_at(link).incarnation))
-            reads = [[(name, key) for key in keys] for name in read_back]
-            return [self.commands(link, batch, keys, replace=replace), *reads]
-
         if batch.expiries and not self._keeps_times:
             await self.target.clock.synchronize(next(iter(batch.expiries)))
-        outcomes, *columns = await self.target.call_columns(batch.keys, build, 1 + len(read_back))
-        written = Written(incarnations, [], [], [], columns)
+        written = Written()
+        if self._may_set:
+            lasting = plain_strings(batch.payloads)
+            expiring = {key: lasting.pop(key) for key in batch.expiries if key in lasting}
+            await self._set(lasting, {}, replace, written)
+            if self._uses_unix_times:
+                await self._set(expiring, batch.expiries, replace, written)
+        done = [*written.incarnations, *written.existing]
+        rest = batch.without(done) if len(done) < len(batch) else Batch()
+        await self._restore(rest, replace, read_back, written)
+        return written
+
+    @property
+    def _uses_unix_times(self) -> bool:
+        return self._keeps_times or self.source.clock.agrees_with(self.target.clock)
+
+    async def _set(
+        self, strings: dict[bytes, bytes], expiries: dict[bytes, int], replace: bool, written: Written
+    ) -> None:
+        """Write strings that all expire, or of which none does. After an error, RESTORE takes over."""
+
+        def build(link: KeyClient, keys: list[bytes]) -> Pipeline:
+            written.incarnations |= dict.fromkeys(keys, self.target.primary_at(link).incarnation)
+            command: list[bytes | list[bytes]] = [b"SET", keys, [strings[key] for key in keys]]
+            if not replace:
+                command.append(b"NX")
+            if expiries:
+                command += [b"PXAT", [b"%d" % expiries[key] for key in keys]]
+            return CommandTable(len(keys), command)
+
+        (outcomes,) = await self.target.call_columns(strings, build)
         for key, outcome in outcomes.items():
             if outcome == b"OK":
                 continue
-            del incarnations[key]
+            del written.incarnations[key]
+            if outcome is None:
+                written.existing.append(key)
+            else:
+                self._may_set = False
+
+    async def _restore(
+        self, batch: Batch, replace: bool, read_back: Sequence[bytes], written: Written
+    ) -> None:
+        def build(link: KeyClient, keys: list[bytes]) -> Pipeline:
+            written.incarnations |= dict.fromkeys(keys, self.target.primary_at(link).incarnation)
+            restore = self.restore_template(link, batch, keys, replace=replace)
+            return CommandTable(len(keys), restore, *((name, keys) for name in read_back))
+
+        outcomes, *written.read_back = await self.target.call_columns(batch.keys, build, 1 + len(read_back))
+        for key, outcome in outcomes.items():
+            if outcome == b"OK":
+                continue
+            del written.incarnations[key]
             if isinstance(outcome, ReplyError) and outcome.code == "BUSYKEY":
                 written.existing.append(key)
             elif _is_unsupported(outcome):
@@ -93,23 +138,19 @@ class PayloadWriter:
                 self.unsupported.add(self.target.database, key, batch.payloads[key])
             else:
                 written.refusals.append(refusal(key, outcome))
-        return written
 
-    def commands(
-        self, link: KeyClient, batch: Batch, keys: Sequence[bytes], *, replace: bool
-    ) -> list[Command]:
+    def restore_template(
+        self, link: KeyClient, batch: Batch, keys: list[bytes], *, replace: bool
+    ) -> Template:
         """Build the RESTORE commands for some keys of a batch, for the primary behind `link`."""
         payloads = self._convert(link, [batch.payloads[key] for key in keys])
         options = [b"REPLACE"] if replace else []
         ttls = batch.expiries
-        if ttls and (self._keeps_times or self.source.clock.agrees_with(self.target.clock)):
+        if ttls and self._uses_unix_times:
             options.append(b"ABSTTL")
         elif ttls:
             ttls = {key: self.source.clock.ttl_ms(ttls[key]) for key in keys if key in ttls}
-        return [
-            (b"RESTORE", key, ttls.get(key, b"0"), payload, *options)
-            for key, payload in zip(keys, payloads, strict=True)
-        ]
+        return (b"RESTORE", keys, [b"%d" % ttls.get(key, 0) for key in keys], payloads, *options)
 
     def _convert(self, link: KeyClient, payloads: list[bytes]) -> list[bytes]:
         wanted = self.target.primary_at(link).format

@@ -7,7 +7,7 @@ counts as too large if it can exceed a limit at all, and the same process has hu
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import trio
@@ -16,7 +16,7 @@ from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.blocking import encode_command
-from shoal.cli.network.client import Command
+from shoal.cli.network.client import Command, Pipeline
 
 _SMALLEST_LIMIT_BYTES = 1_000_000
 _ATTEMPTS = 3
@@ -41,7 +41,7 @@ class RequestLimits:
         self._hang_ups: dict[str, Counter[bytes]] = {}
 
     @contextmanager
-    def watch(self, link: KeyClient, incarnation: str, commands: Sequence[Command]) -> Iterator[None]:
+    def watch(self, link: KeyClient, incarnation: str, commands: Pipeline) -> Iterator[None]:
         """Wrap the sending of a pipeline. Raises RequestTooLargeError in place of ConnectionLostError."""
         try:
             yield

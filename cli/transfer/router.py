@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from itertools import chain, islice
+from itertools import islice
 from typing import NamedTuple, TypeVar
 
 import trio
@@ -13,7 +13,8 @@ import trio
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.asking import AskingClient, KeyClient
-from shoal.cli.network.client import Client, Command
+from shoal.cli.network.client import Client, Command, Pipeline
+from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import Cluster
@@ -29,7 +30,7 @@ Failures = dict[bytes, CliError]
 """The keys to try again, each with the reason."""
 Column = dict[bytes, Reply]
 """Each key's reply to one command."""
-Work = Callable[[KeyClient, Sequence[bytes]], Awaitable[Failures]]
+Work = Callable[[KeyClient, list[bytes]], Awaitable[Failures]]
 
 _REDIRECTS = frozenset({"MOVED", "ASK", "TRYAGAIN", "READONLY"})
 _OUTAGES = frozenset({"CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "LOADING", "BUSY", "UNBLOCKED"})
@@ -62,6 +63,8 @@ class Router:
         """The formats of all primaries so far."""
         self._primaries: dict[Address, Primary] = {}
         self._owners: list[str] = []
+        self._grouped_keys: list[bytes] | None = None
+        self._groups: Mapping[str, list[bytes]] = {}
         self._limits = RequestLimits()
 
     @property
@@ -96,6 +99,7 @@ class Router:
         await self.cluster.select(0 if self.is_sharded else self.database)
         claims = self.cluster.key_owners()
         self._owners = [claims[slot][0] for slot in range(SLOT_COUNT)]
+        self._grouped_keys = None
         holders = set(self._owners)
         if self.is_sharded:
             holders.update(node.id for node in view.primaries if node.entry.importing)
@@ -125,20 +129,25 @@ class Router:
     def primary_at(self, link: KeyClient) -> Primary:
         return self._primaries[link.address]
 
-    def group_by_owner(self, keys: Collection[bytes]) -> Mapping[str, Sequence[bytes]]:
-        owners = self._owners
+    def group_by_owner(self, keys: Collection[bytes]) -> Mapping[str, list[bytes]]:
+        """Group keys by their owners. A batch is routed several times, so the last result is kept."""
+        keys = list(keys)
         if keys and len(self.incarnations) == 1:
-            return {owners[0]: list(keys)}
-        groups = defaultdict(list)
-        for key in keys:
-            groups[owners[key_slot(key)]].append(key)
-        return groups
+            return {self._owners[0]: keys}
+        if keys != self._grouped_keys:
+            owners = self._owners
+            groups = defaultdict(list)
+            for key in keys:
+                groups[owners[key_slot(key)]].append(key)
+            self._groups = groups
+            self._grouped_keys = keys
+        return self._groups
 
     async def call(self, requests: Mapping[bytes, Sequence[Command]]) -> dict[bytes, list[Reply]]:
         """Run the commands of each key on its owner, in one pipeline per node. Errors are values."""
         results: dict[bytes, list[Reply]] = {}
 
-        async def send(link: KeyClient, keys: Sequence[bytes]) -> Failures:
+        async def send(link: KeyClient, keys: list[bytes]) -> Failures:
             replies = iter(await self.send(link, [command for key in keys for command in requests[key]]))
             for key in keys:
                 results[key] = list(islice(replies, len(requests[key])))
@@ -150,26 +159,25 @@ class Router:
     async def call_each(self, keys: Collection[bytes], *names: bytes) -> list[Column]:
         """Run commands whose only argument is a key, for each key. Returns one column per command."""
 
-        def build(_: KeyClient, some: Sequence[bytes]) -> list[Sequence[Command]]:
-            return [[(name, key) for key in some] for name in names]
+        def build(_: KeyClient, some: list[bytes]) -> Pipeline:
+            return CommandTable(len(some), *((*name.split(), some) for name in names))
 
         return await self.call_columns(keys, build, len(names))
 
     async def call_columns(
         self,
         keys: Collection[bytes],
-        build: Callable[[KeyClient, Sequence[bytes]], Sequence[Sequence[Command]]],
+        build: Callable[[KeyClient, list[bytes]], Pipeline],
         width: int = 1,
     ) -> list[Column]:
         """Like `call`, but much faster, for keys that each get `width` commands.
 
-        `build` returns that many lists for a node's keys, each with one command per key.
+        `build` returns the pipeline for a node's keys, in their order.
         """
         columns: list[Column] = [{} for _ in range(width)]
 
-        async def send(link: KeyClient, some: Sequence[bytes]) -> Failures:
-            commands_by_key = zip(*build(link, some), strict=True)
-            replies = await self.send(link, list(chain.from_iterable(commands_by_key)))
+        async def send(link: KeyClient, some: list[bytes]) -> Failures:
+            replies = await self.send(link, build(link, some))
             for index, column in enumerate(columns):
                 column.update(zip(some, replies[index::width], strict=True))
             if ReplyError not in map(type, replies):
@@ -183,7 +191,7 @@ class Router:
         await self.on_owners(keys, send)
         return columns
 
-    async def send(self, link: KeyClient, commands: Sequence[Command]) -> list[Reply]:
+    async def send(self, link: KeyClient, commands: Pipeline) -> list[Reply]:
         """Send a pipeline to one primary. Raises RequestTooLargeError if that can never succeed."""
         with self._limits.watch(link, self.primary_at(link).incarnation, commands):
             return await link.call_many(commands, timeout=self.timeout)
@@ -192,7 +200,7 @@ class Router:
         """Run `work` with the connection to a key's owner, and again after a temporary error."""
         results: list[Result] = []
 
-        async def run(link: KeyClient, _: Sequence[bytes]) -> Failures:
+        async def run(link: KeyClient, _: list[bytes]) -> Failures:
             results.append(await work(link))
             return {}
 
@@ -215,9 +223,7 @@ class Router:
                 await self.reload()
             keys = failures.keys()
 
-    async def _attempt(
-        self, groups: Mapping[str, Sequence[bytes]], work: Work, *, is_asking: bool
-    ) -> Failures:
+    async def _attempt(self, groups: Mapping[str, list[bytes]], work: Work, *, is_asking: bool) -> Failures:
         """Run `work` once for each node's keys, and return those that have failed for now."""
         failures: Failures = {}
 

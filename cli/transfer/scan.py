@@ -20,12 +20,13 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, Unavaila
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_text
+from shoal.cli.topology.standalone import SingleConnection
 from shoal.cli.topology.views import NodeEntry, Topology, own_entry, parse_cluster_nodes, slots_in
 from shoal.cli.transfer.router import Backoff, Router, is_outage, is_temporary
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of
 from shoal.cluster.slots import key_slot
 
-_SCAN_COUNT = 2000
+_SCAN_COUNT = 4000
 _NODES = ("CLUSTER", "NODES")
 
 KeyLists = AsyncGenerator[list[bytes], None]
@@ -135,6 +136,8 @@ async def _scan_whole(router: Router, options: Command) -> KeyLists:
         except (ConnectionLostError, ReplyError) as error:
             await backoff.wait(error)
             before = []
+        if isinstance(router.cluster, SingleConnection):
+            return
         await router.reload()
         if placement() == before:
             return
@@ -206,10 +209,11 @@ class _ShardScan:
         link = self._router.cluster.connection(node_id)
         await _require_serving(link, coverage.slots)
         wanted = set(slots_in(ranges_of(coverage.slots)))
+        wants_all = coverage.slots == self._entry(node_id).slot_bits
         async for keys in _ObservedScan(link, self._options, coverage.narrow):
             if not coverage.slots:
                 break
-            yield [key for key in keys if key_slot(key) in wanted]
+            yield keys if wants_all else [key for key in keys if key_slot(key) in wanted]
         await self._router.reload()
         coverage.narrow(self._entry(node_id))
         coverage.whole &= ~_unsettled_slots(self._router.cluster.view)

@@ -42,6 +42,17 @@ def test_any_split_of_the_input_parses_like_hiredis(replies: list[bytes], cuts: 
     assert parsed == expected
 
 
+@pytest.mark.parametrize("size", [997, 1 << 20])
+def test_long_runs_of_short_replies_parse_like_hiredis(size: int) -> None:
+    mixed = b":-1\r\n$2\r\n:1\r\n$4\r\na\r\nb\r\n$1\r\n\r\r\n$0\r\n\r\n:-70\r\n:99999\r\n+set\r\n$-1\r\n"
+    stream = b"+OK\r\n" * 2000 + b"*1500\r\n" + b":1\r\n" * 3000 + b"*400\r\n" + mixed * 100
+    oracle = hiredis.Reader()
+    oracle.feed(stream)
+    parser = ReplyParser()
+    parsed = [reply for at in range(0, len(stream), size) for reply in parser.feed(stream[at : at + size])]
+    assert parsed == list(iter(oracle.gets, False))
+
+
 def test_an_error_is_a_value_with_its_code() -> None:
     (error,) = ReplyParser().feed(b"-MOVED 7 127.0.0.1:7001\r\n")
     assert isinstance(error, ReplyError)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import signal
+import sqlite3
+from contextlib import closing
+from hashlib import sha1
 from unittest.mock import AsyncMock
 
 import pytest
@@ -20,6 +23,7 @@ from tests.sim.nodes.tool import run_tool
 
 KEYS = [f"key:{number}" for number in range(12)]
 MEMBERS = [f"member:{number}" for number in range(300)]
+WRITE = "SET or RESTORE of one of KEYS"
 FAR_MS = 4_000_000_000_000
 LARGE = {
     "string": [("SET", "large", "".join(MEMBERS))],
@@ -69,7 +73,10 @@ class Scene:
             ]
             if link.address.host == self.node.host:
                 self.pipelines.append(words)
-            if self._steps and any(each[0] == self._steps[0][0] for each in words):
+            names = {
+                WRITE if each[0] in ("SET", "RESTORE") and each[1] in KEYS else each[0] for each in words
+            }
+            if self._steps and self._steps[0][0] in names:
                 self._steps.pop(0)[1]()
             return replies
 
@@ -243,7 +250,7 @@ def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules, journals
 
 
 def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):
-    scene.after("RESTORE", kill)
+    scene.after(WRITE, kill)
     scene.run_until_killed()
     for key in KEYS:
         scene.source("SET", key, "new")
@@ -251,7 +258,7 @@ def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):
 
 
 def test_ctrl_c_lets_the_current_batch_finish(scene, journals):
-    scene.after("RESTORE", lambda: signal.raise_signal(signal.SIGINT))
+    scene.after(WRITE, lambda: signal.raise_signal(signal.SIGINT))
     with pytest.raises(BaseExceptionGroup) as caught:
         scene.run()
     assert caught.group_contains(KeyboardInterrupt)
@@ -265,6 +272,23 @@ def test_a_key_that_is_created_anew_after_its_move_does_not_replace_the_moved_va
     scene.run_until_killed()
     assert scene.source("INCR", "key:0") == 1
     assert (scene.run()["conflicts"], set(scene.values())) == (["key:0"], {"old"})
+
+
+def test_the_journal_of_release_0_5_is_resumed(scene, journals):
+    """It has only the table of keys."""
+    scene.before("confirm", kill)
+    scene.run_until_killed()
+    (path,) = journals.iterdir()
+    path.unlink()
+    digest = sha1(b"\x00\x03old").hexdigest()
+    with closing(sqlite3.connect(path)) as database, database:
+        database.execute(
+            "CREATE TABLE copies (key BLOB UNIQUE, source_digest, source_expiry, target_digest, "
+            "target_expiry, term, is_created, run)"
+        )
+        database.execute("INSERT INTO copies VALUES (?, ?, 0, ?, 0, 'x', 1, 1)", (b"key:0", digest, digest))
+    scene.source("MSET", "key:0", "new", "key:1", "new")
+    assert (scene.run()["conflicts"], scene.values()[:2]) == (["key:1"], ["new", "old"])
 
 
 def test_a_journal_that_is_in_use_or_damaged_stops_the_import(scene, journals):
@@ -314,8 +338,8 @@ def test_writes_that_a_failover_loses_are_sent_again(monkeypatch, moment):
     scene.before("send", lambda: scene.cluster.network.cut([primary.host], [replica.host], PORT))
     if moment == "while copying":
         for _ in range(6):
-            scene.after("RESTORE", lambda: None)
-        scene.after("RESTORE", primary.kill)
+            scene.after(WRITE, lambda: None)
+        scene.after(WRITE, primary.kill)
     else:
         scene.before("confirm", lambda: scene.cluster.scheduler.after(3000, primary.kill))
     report = scene.run("--replace", "--pipeline", 1)
@@ -329,7 +353,7 @@ def test_an_import_into_a_whole_database_survives_a_restart_of_its_primary(monke
     )
     primary = scene.cluster.owner_of(home_slot(1))
     scene.source("SWAPDB", 0, 1)
-    scene.after("RESTORE", lambda: (primary.kill(), primary.start()))
+    scene.after(WRITE, lambda: (primary.kill(), primary.start()))
     assert scene.run("--pipeline", 4, database=1)["imported_keys"] == len(KEYS)
     assert scene.cluster.ask_all(primary, [("SELECT", 1), ("DBSIZE",)], PLAIN_PORT)[1] == len(KEYS)
 
@@ -345,7 +369,7 @@ def test_no_key_leaves_if_another_server_has_the_number_of_the_plain_port(monkey
 
 
 def test_the_source_keeps_all_keys_if_the_target_stays_down(scene):
-    scene.after("RESTORE", scene.cluster.nodes[1].kill)
+    scene.after(WRITE, scene.cluster.nodes[1].kill)
     with pytest.raises(CliError, match="gave up on the target"):
         scene.run("--timeout", 1)
     assert scene.source("DBSIZE") == len(KEYS)

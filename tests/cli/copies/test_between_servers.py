@@ -8,8 +8,9 @@ from itertools import permutations
 
 import pytest
 
-from shoal.cli.transfer import dataset, large_values, verifier
+from shoal.cli.transfer import clock, dataset, large_values, verifier
 from shoal.cli.transfer.comparison import Comparison
+from shoal.cli.transfer.importer import Importer
 from tests.cli.conftest import shoal
 from tests.peers import REDIS7_SERVER, STACK88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import Node, running_cluster, running_node
@@ -189,6 +190,49 @@ def test_a_value_above_a_limit_of_the_target_fails_with_both_names(servers, conf
     configure(target, limit, "1mb")
     done = copy(source, target)
     assert (done.status, "refuses photos" in done.err, limit in done.err) == (1, True, True)
+
+
+@pytest.mark.parametrize("rules", ["+@all", "+info +restore"])
+def test_strings_of_every_encoding_arrive_with_or_without_set(servers, rules):
+    source, target = servers["redis"], servers["shoal"]
+    values = [os.urandom(size) for size in (0, 1, 63, 64, 65, 1024, 1025, 16384)]
+    values += [0, -1, 127, 128, -32769, 2**31 - 1, 2**31, "007", "a\r\nb", "a" * 30]
+    for number, value in enumerate(values):
+        source.ask("SET", number, value)
+    target.ask("ACL", "SETUSER", "writer", "reset", "on", ">secret", "~*", *rules.split())
+    assert copy(source, target, "--user", "writer", "-a", "secret").status == 0
+    keys = list(map(str, range(len(values))))
+    assert (target.ask("MGET", *keys), differences(source, target)) == (source.ask("MGET", *keys), {})
+    for key in keys:
+        target.ask("APPEND", key, "0")
+    assert differences(source, target) == dict.fromkeys(keys, "value")
+
+
+def test_a_string_that_only_the_target_compresses_is_updated(servers, configure, monkeypatch):
+    async def write_and_delete(*arguments):
+        source.ask("SET", "key", "new")
+        await delete_copied(*arguments)
+
+    source, target = servers["redis"], servers["valkey"]
+    configure(source, "rdbcompression", "no")
+    source.ask("SET", "key", "a" * 100)
+    delete_copied = Importer.delete_copied
+    monkeypatch.setattr(Importer, "delete_copied", write_and_delete)
+    assert shoal("import", target.address, "--from", source.address).status == 0
+    assert (source.ask("DBSIZE"), target.ask("GET", "key")) == (0, "new")
+
+
+def test_a_key_keeps_its_ttl_if_the_clocks_differ(servers, monkeypatch):
+    async def read_a_slow_clock(node):
+        reading = await read_time(node)
+        return reading._replace(offset=reading.offset - 9000) if node.address.port == source.port else reading
+
+    source, target = servers["redis"], servers["shoal"]
+    source.ask("SET", "key", "value", "EX", 1000)
+    read_time = clock._read_time
+    monkeypatch.setattr(clock, "_read_time", read_a_slow_clock)
+    assert copy(source, target).status == 0
+    assert target.ask("TTL", "key") > 9000
 
 
 def test_every_database_of_a_valkey_cluster_is_copied(servers, tmp_path):
