@@ -30,6 +30,7 @@ class History:
     __slots__ = (
         "ancestry_fields",
         "backlog",
+        "has_diverged",
         "initial_replid",
         "offset",
         "on_backlog",
@@ -54,6 +55,9 @@ class History:
         self.second_offset = NO_SECOND_OFFSET
         """The first offset that is no longer shared with `second_replid`'s stream."""
         self.backlog: Backlog | None = None
+        self.has_diverged = False
+        """Whether a write of the primary has failed here. The dataset may have a part of its transaction, so
+        no partial resync may start from this position, with any node and in either direction."""
 
     def feed(self, data: bytes) -> None:
         """Advance by the next bytes of the replication stream."""
@@ -78,13 +82,15 @@ class History:
         self.offset = max(self.offset, min_offset)
         self.second_replid = NO_REPLID
         self.second_offset = NO_SECOND_OFFSET
+        self.has_diverged = False
         self.backlog = None
         self.on_backlog()
 
     def shift(self, replid: str) -> None:
-        """Continue under a new ID, and keep the current one as the second."""
-        self.second_replid = self.replid
-        self.second_offset = self.offset + 1
+        """Continue under a new ID, and keep the current one as the second if the dataset matches it."""
+        self.second_replid = NO_REPLID if self.has_diverged else self.replid
+        self.second_offset = NO_SECOND_OFFSET if self.has_diverged else self.offset + 1
+        self.has_diverged = False
         self.replid = replid
 
     def adopt(self, replid: str, offset: int) -> None:

@@ -82,12 +82,18 @@ class CommandError(Exception):
     """An error reply. `text` is the line after the `-`, and its first word is the error code.
 
     A handler raises it to end the command. Inside EXEC, it becomes one element of the array.
+
+    `is_conflict` says that the command is valid, and that the stored data rules it out: for example, a key is
+    missing or has another type. Any server with this data would refuse it, so it does not stop an AOF's load.
     """
 
     is_from_script = False
     """Scripts can invent error codes."""
+    command = ""
+    """The declared name of the command whose handler has raised it."""
 
-    def __init__(self, text: str | bytes) -> None:
+    def __init__(self, text: str | bytes, *, is_conflict: bool = False) -> None:
+        self.is_conflict = is_conflict
         self.text = text if isinstance(text, bytes) else text.encode()
         self.counted = False
         super().__init__(self.text.decode("utf-8", "replace"))

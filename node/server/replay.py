@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.keyspace_state import Replaying
@@ -17,6 +18,7 @@ from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.command_entry import RUN_INSIDE_MULTI, CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.session import Session
+from shoal.node.server.writes.replay_failures import classify
 
 Applied = tuple[int, list[CommandError], bytes | None, int]
 """The size of some commands and their errors. Then the argument and the size of a REPLCONF GETACK, if any."""
@@ -47,6 +49,7 @@ class Replay:
         self._runner = runner
         self.suspension = suspension
         self.knows = table.knows
+        self.classify = partial(classify, table)
         self.new_session = new_session
         """Takes an ID, an address, and a callback for the reply of a command that was suspended."""
 

@@ -91,10 +91,10 @@ class CommandRunner:
         return reply
 
     def run_uncounted(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
-        """Run and propagate a write without a reply or statistics. Raises what the handler raises."""
+        """Run and propagate a write without a reply or statistics. Raises the handler's error."""
         changes = self._keyspace.changes
         try:
-            entry.handler(session, *argv[entry.skip :])
+            reply = entry.handler(session, *argv[entry.skip :])
         except Exception as error:
             if is_fatal(entry, error):
                 self.stop(entry, error)
@@ -102,6 +102,8 @@ class CommandRunner:
             raise
         self._record(session, argv, changes)
         self.propagation.propagate_each()
+        if isinstance(reply, CommandError):
+            raise reply
 
     def _call_without_touching(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Call a read command and restore the last access of its keys."""
@@ -162,6 +164,7 @@ class CommandRunner:
             text = f"'{entry.spec.full_name}' was given bad data, integrity check failed: {error.__cause__}"
             self._context.log(Level.WARNING, text)
         entry.failed_calls += 1
+        error.command = entry.spec.name
         if not error.counted:
             self._context.statistics.count_error(error)
         return error.with_traceback(None)  # or a cycle would keep all that the command had built

@@ -171,7 +171,7 @@ def arinsert(call: Call, key: bytes, *texts: bytes) -> Reply:
     value = _writable(call, key)
     last = value.cursor + len(texts) - 1
     if last > MAX_INDEX:
-        raise CommandError("ERR insert index overflow")
+        raise CommandError("ERR insert index overflow", is_conflict=True)
     _put_from(value, value.cursor, texts)
     value.cursor = last + 1
     call.db.changed(key, "arinsert", len(texts))

@@ -133,7 +133,7 @@ def type_(call: Call, key: bytes) -> Reply:
 def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
     value = call.db.touch(key)
     if value is None:
-        raise CommandError(NO_SUCH_KEY)
+        raise CommandError(NO_SUCH_KEY, is_conflict=True)
     if key != new_key:
         _rename(call.db, key, new_key, value)
     return OK
@@ -154,7 +154,7 @@ def rename(call: Call, key: bytes, new_key: bytes) -> Reply:
 def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
     value = call.db.touch(key)
     if value is None:
-        raise CommandError(NO_SUCH_KEY)
+        raise CommandError(NO_SUCH_KEY, is_conflict=True)
     if call.db.touch(new_key) is not None:
         return 0
     _rename(call.db, key, new_key, value)

@@ -253,7 +253,7 @@ def _number(text: bytes | None) -> float:
     if number is None:
         number = parse_float(text.partition(b"\0")[0].lstrip(b" \t\n\v\f\r"))
     if number is None:
-        raise CommandError(NOT_A_SCORE)
+        raise CommandError(NOT_A_SCORE, is_conflict=True)
     return number
 
 

@@ -13,6 +13,7 @@ from shoal.node.dataset.algorithms.numbers import (
     INT64_MIN,
     NOT_A_FLOAT,
     add_as_long_double,
+    parse_integer,
     parse_long_double,
     require_integer,
 )
@@ -136,9 +137,12 @@ def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
     delta = require_integer(increment)
     value = call.db.change_hash(key, (field,))
     old = None if value is None else value.get(field)
-    total = delta + (0 if old is None else require_integer(old, "ERR hash value is not an integer"))
+    number = 0 if old is None else parse_integer(old)
+    if number is None:
+        raise CommandError("ERR hash value is not an integer", is_conflict=True)
+    total = number + delta
     if not INT64_MIN <= total <= INT64_MAX:
-        raise CommandError("ERR increment or decrement would overflow")
+        raise CommandError("ERR increment or decrement would overflow", is_conflict=True)
     if value is None:
         value = _create(call, key)
     value.replace(field, b"%d" % total)
@@ -167,7 +171,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
     text = None if value is None else value.get(field)
     old = Fraction() if text is None else parse_long_double(text)
     if old is None:
-        raise CommandError("ERR hash value is not a float")
+        raise CommandError("ERR hash value is not a float", is_conflict=True)
     total = add_as_long_double(old, amount)
     if value is None:
         value = _create(call, key)

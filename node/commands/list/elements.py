@@ -126,12 +126,12 @@ def lindex(call: Call, key: bytes, index: bytes) -> Reply:
 def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
     value = call.db.change_as(key, ListValue)
     if value is None:
-        raise CommandError("ERR no such key")
+        raise CommandError("ERR no such key", is_conflict=True)
     position = require_integer(index)
     if position < 0:
         position += len(value)
     if not 0 <= position < len(value):
-        raise CommandError("ERR index out of range")
+        raise CommandError("ERR index out of range", is_conflict=True)
     value[position] = element
     call.db.changed(key, "lset")
     return OK

@@ -22,6 +22,7 @@ from shoal.node.commands.spec import (
     one_of,
     token,
 )
+from shoal.node.dataset.algorithms.geo_polygon import Polygon
 from shoal.node.dataset.algorithms.geohash import Area, Place, place_of
 from shoal.node.dataset.algorithms.numbers import require_float, require_integer
 from shoal.node.dataset.types.sorted_sets import ScoreRange, SortedSet
@@ -79,6 +80,7 @@ class Search:
     has_center: bool = False
     radius: float | None = None
     box: tuple[float, float] | None = None
+    polygon: Polygon | None = None
     unit: float = 1.0
     """In meters."""
     count: int = 0
@@ -145,7 +147,7 @@ def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
 def geosearchstore(call: Call, destination: bytes, source: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(source, SortedSet)
     search = Search("geosearchstore", destination=destination)
-    _parse(search, value, args, _SEARCH_AND_STORE_OPTIONS)
+    _parse(search, value, args, _REPLAYED_OPTIONS if call.is_replaying else _SEARCH_AND_STORE_OPTIONS)
     return _run_search(call, search, value)
 
 
@@ -299,6 +301,8 @@ _STORING_OPTIONS: Options = {b"STORE": 1, b"STOREDIST": 1}
 _GEOSEARCH_OPTIONS: Options = {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
 _SEARCH_OPTIONS = _GEOSEARCH_OPTIONS | _PART_OPTIONS
 _SEARCH_AND_STORE_OPTIONS = _SEARCH_OPTIONS | {b"STOREDIST": 0}
+_REPLAYED_OPTIONS = _SEARCH_AND_STORE_OPTIONS | {b"BYPOLYGON": 1}
+_MIN_VERTICES = 3
 
 
 def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], options: Options) -> None:
@@ -321,6 +325,8 @@ def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], opt
             _parse_radius(search, rest)
         elif arg == b"BYBOX" and search.radius is None:
             _parse_box(search, rest)
+        elif arg == b"BYPOLYGON":
+            size += _parse_polygon(search, *args[at + 1 :])
         elif arg in _GEOSEARCH_OPTIONS:
             raise CommandError(SYNTAX_ERROR)
         else:
@@ -366,6 +372,16 @@ def _parse_box(search: Search, args: Sequence[bytes]) -> None:
     search.unit = parse_unit(args[2])
 
 
+def _parse_polygon(search: Search, count: bytes, *args: bytes) -> int:
+    """Parse the vertices at the start of `args`, and return the number of their coordinates."""
+    size = 2 * require_integer(count)
+    if not 2 * _MIN_VERTICES <= size <= len(args):
+        raise CommandError(SYNTAX_ERROR)
+    search.polygon = Polygon([parse_place(args[at], args[at + 1]) for at in range(0, size, 2)])
+    search.has_center = True
+    return size
+
+
 def _check(search: Search) -> None:
     has_parts = search.with_distance or search.with_score or search.with_place
     if search.destination is not None and has_parts:
@@ -373,7 +389,7 @@ def _check(search: Search) -> None:
         raise CommandError(f"ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
     if not search.has_center:
         raise CommandError(f"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {search.name}")
-    if search.radius is None and search.box is None:
+    if search.radius is None and search.box is None and search.polygon is None:
         raise CommandError(f"ERR exactly one of BYRADIUS and BYBOX can be specified for {search.name}")
     if search.any and not search.count:
         raise CommandError("ERR the ANY argument requires COUNT argument")
@@ -382,7 +398,7 @@ def _check(search: Search) -> None:
 def _place_of_member(value: SortedSet, member: bytes) -> Place:
     score = value.scores.get(member)
     if score is None:
-        raise CommandError("ERR could not decode requested zset member")
+        raise CommandError("ERR could not decode requested zset member", is_conflict=True)
     return place_of(score)
 
 
@@ -399,16 +415,16 @@ def _run_search(call: Call, search: Search, value: SortedSet | None) -> Reply:
 def _find_matches(search: Search, value: SortedSet) -> list[Found]:
     """Find, sort and limit the matches. COUNT without ANY implies ascending order."""
     order = search.order or (b"ASC" if search.count and not search.any else None)
-    found = _inside(search.area, value, search.count if search.any else 0)
+    found = _inside(search, value, search.count if search.any else 0)
     if order is not None:
         found.sort(key=itemgetter(2), reverse=order == b"DESC")
     return found[: search.count] if search.count else found
 
 
-def _inside(area: Area, value: SortedSet, limit: int) -> list[Found]:
+def _inside(search: Search, value: SortedSet, limit: int) -> list[Found]:
     """The members inside the area, cell by cell. A `limit` of 0 means all."""
     found: list[Found] = []
-    shape = area.shape()
+    shape = search.polygon or search.area.shape()
     for first, stop in shape.score_ranges():
         ranks = value.ranks_of_scores(ScoreRange(first, stop, False, True))
         for start in ranks[::_BATCH]:

@@ -129,7 +129,7 @@ def _score_allowed(old: float | None, score: float, options: Collection[bytes]) 
     if b"INCR" in options:
         score += old
         if math.isnan(score):
-            raise CommandError(NOT_A_NUMBER)
+            raise CommandError(NOT_A_NUMBER, is_conflict=True)
     if (b"GT" in options and score <= old) or (b"LT" in options and score >= old):
         return None
     return score
@@ -158,7 +158,7 @@ def zincrby(call: Call, key: bytes, increment: bytes, member: bytes) -> Reply:
     if old is not None:
         score += old
         if math.isnan(score):
-            raise CommandError(NOT_A_NUMBER)
+            raise CommandError(NOT_A_NUMBER, is_conflict=True)
     if value.add(member, score or stored_zero(call, value, member, score)) is not None:
         db.changed(key, "zincr")
     return score

@@ -46,7 +46,7 @@ class NewId(NamedTuple):
         else:
             new_id = make_id(self.milliseconds, 0)
         if new_id <= last_id:
-            raise CommandError(_TOO_SMALL)
+            raise CommandError(_TOO_SMALL, is_conflict=True)
         return new_id
 
 

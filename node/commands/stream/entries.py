@@ -220,15 +220,20 @@ def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
     entries_added, max_deleted_id = _parse_setid_options(new_id, args)
     stream = call.db.change_as(key, Stream)
     if stream is None:
-        raise CommandError("ERR no such key")
+        raise CommandError("ERR no such key", is_conflict=True)
     if new_id < stream.max_deleted_id and not call.is_replaying:  # Redis 7.0 allows it
-        raise CommandError("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+        raise CommandError(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id", is_conflict=True
+        )
     if len(stream):
         if new_id < stream.top_id:
-            raise CommandError("ERR The ID specified in XSETID is smaller than the target stream top item")
+            raise CommandError(
+                "ERR The ID specified in XSETID is smaller than the target stream top item", is_conflict=True
+            )
         if entries_added is not None and entries_added < len(stream):
             raise CommandError(
-                "ERR The entries_added specified in XSETID is smaller than the target stream length"
+                "ERR The entries_added specified in XSETID is smaller than the target stream length",
+                is_conflict=True,
             )
     stream.set_last_id(new_id)
     if entries_added is not None:

@@ -46,7 +46,7 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
     options = _parse_options(args, "CREATE")
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.make_stream:
-        raise CommandError(NO_KEY)
+        raise CommandError(NO_KEY, is_conflict=True)
     if last_id == b"$":
         start = 0 if stream is None else stream.last_id
     else:
@@ -199,7 +199,7 @@ def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:
 def _existing_stream(call: Call, key: bytes) -> Stream:
     stream = call.db.change_as(key, Stream)
     if stream is None:
-        raise CommandError(NO_KEY)
+        raise CommandError(NO_KEY, is_conflict=True)
     return stream
 
 

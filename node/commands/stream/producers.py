@@ -76,7 +76,7 @@ def _propagate_limits(call: Call, key: bytes, producers: Producers) -> None:
 def _existing_stream(call: Call, key: bytes) -> Stream:
     stream = call.db.change_as(key, Stream)
     if stream is None:
-        raise CommandError("ERR no such key")
+        raise CommandError("ERR no such key", is_conflict=True)
     return stream
 
 

@@ -58,7 +58,7 @@ def delex(call: Call, key: bytes, *condition: bytes) -> Reply:
     if value is None:
         return 0
     if not isinstance(value, bytes | bytearray):
-        raise CommandError("ERR Key should be of string type if conditions are specified")
+        raise CommandError("ERR Key should be of string type if conditions are specified", is_conflict=True)
     arg = condition[0].upper()
     if arg not in COMPARISONS:
         raise CommandError("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")

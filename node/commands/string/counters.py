@@ -46,10 +46,10 @@ def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
         raise CommandError(WRONG_TYPE)
     old = parse_integer(value)
     if old is None:
-        raise CommandError(NOT_AN_INTEGER)
+        raise CommandError(NOT_AN_INTEGER, is_conflict=True)
     number = old + amount
     if not INT64_MIN <= number <= INT64_MAX:
-        raise CommandError("ERR increment or decrement would overflow")
+        raise CommandError("ERR increment or decrement would overflow", is_conflict=True)
     db.replace(key, b"%d" % number)
     db.changed(key, "incrby")
     return number
@@ -120,7 +120,7 @@ def incrbyfloat(call: Call, key: bytes, increment: bytes) -> Reply:
     old = parse_long_double(b"0" if value is None else bytes(value))
     amount = parse_long_double(increment)
     if old is None or amount is None:
-        raise CommandError(NOT_A_FLOAT)
+        raise CommandError(NOT_A_FLOAT, is_conflict=old is None)
     total = add_as_long_double(old, amount)
     write_back(call.db, key, total)
     call.db.changed(key, "incrbyfloat")

@@ -139,7 +139,7 @@ def _mutable_sketch(value: StringValue) -> bytearray:
 def pfdebug(call: Call, subcommand: bytes, key: bytes) -> Reply:
     value = call.db.change_string(key)
     if value is None:
-        raise CommandError("ERR The specified key does not exist")
+        raise CommandError("ERR The specified key does not exist", is_conflict=True)
     sketch = _mutable_sketch(value)
     inspect = _INSPECTIONS.get(subcommand.lower())
     if inspect is None:

@@ -169,10 +169,10 @@ def add_as_long_double(value: Fraction | float, increment: Fraction | float) -> 
     Raises CommandError if it is not finite.
     """
     if not isinstance(value, Fraction) or not isinstance(increment, Fraction):
-        raise CommandError("ERR increment would produce NaN or Infinity")
+        raise CommandError("ERR increment would produce NaN or Infinity", is_conflict=True)
     total = as_long_double(value + increment)
     if abs(total) >= _LONG_DOUBLE_LIMIT:
-        raise CommandError("ERR increment would produce NaN or Infinity")
+        raise CommandError("ERR increment would produce NaN or Infinity", is_conflict=True)
     return format_long_double(total)
 
 

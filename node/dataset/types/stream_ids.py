@@ -47,7 +47,9 @@ def next_id(last_id: int, now_ms: int) -> tuple[int, bytes]:
     if sequence < len(NUMERALS):
         return following, prefix + NUMERALS[sequence]
     if last_id == MAX_ID:
-        raise CommandError("ERR The stream has exhausted the last possible ID, unable to add more items")
+        raise CommandError(
+            "ERR The stream has exhausted the last possible ID, unable to add more items", is_conflict=True
+        )
     return following, format_id(following)
 
 

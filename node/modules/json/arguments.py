@@ -32,19 +32,19 @@ def read(call: Call, key: bytes) -> Document | None:
     value = call.db.read(key)
     if value is None or type(value) is Document:
         return value
-    raise CommandError(WRONG_TYPE)
+    raise CommandError(WRONG_TYPE, is_conflict=True)
 
 
 def for_change(call: Call, key: bytes) -> Document | None:
     try:
         return call.db.change_as(key, Document)
     except CommandError:
-        raise CommandError(WRONG_TYPE) from None
+        raise CommandError(WRONG_TYPE, is_conflict=True) from None
 
 
 def existing(document: Document | None) -> Document:
     if document is None:
-        raise CommandError(NO_KEY)
+        raise CommandError(NO_KEY, is_conflict=True)
     return document
 
 
@@ -71,7 +71,9 @@ def wrong_arity(name: str) -> CommandError:
 
 
 def no_such_path(path: bytes, otherwise: bytes = b"") -> CommandError:
-    return CommandError(b"ERR Path '%b' does not exist%b" % (path, otherwise and b" or " + otherwise))
+    return CommandError(
+        b"ERR Path '%b' does not exist%b" % (path, otherwise and b" or " + otherwise), is_conflict=True
+    )
 
 
 def wrong_kind(expected: bytes, found: bytes) -> CommandError:

@@ -104,10 +104,10 @@ def _result(call: Call, operation: Operation, old: bytes, operand: float) -> byt
     try:
         result = operation(as_number(old), operand)
     except (OverflowError, ValueError):
-        raise CommandError(NOT_A_NUMBER) from None
+        raise CommandError(NOT_A_NUMBER, is_conflict=True) from None
     if type(result) is float:
         if not math.isfinite(result):
-            raise CommandError(NOT_A_NUMBER)
+            raise CommandError(NOT_A_NUMBER, is_conflict=True)
     elif result not in INT64:
         if not call.is_replaying:
             raise CommandError(OVERFLOW)

@@ -143,7 +143,7 @@ def _document(call: Call, key: bytes, path: Path) -> Document | None:
     value = call.db.touch(key)
     if value is None or type(value) is Document:
         return value
-    raise CommandError(WRONG_TYPE)
+    raise CommandError(WRONG_TYPE, is_conflict=True)
 
 
 def _set(
@@ -162,7 +162,7 @@ def _set(
         call.db.set(key, Document(packed(value)), keep_expiry=document is not None)
         return True
     if document is None:
-        raise CommandError(NOT_AT_ROOT)
+        raise CommandError(NOT_AT_ROOT, is_conflict=True)
     places = _places(call, document, path, condition, budget)
     if budget is not None and len(places.routes) > 1:
         _pay_for_copies(budget, len(places.routes), value)
@@ -215,7 +215,7 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
             budget = budget or _budget_of_many(call, arguments, 1)
         document = _document(call, key, path)
         if document is None and path.route != ():
-            raise CommandError(NOT_AT_ROOT)
+            raise CommandError(NOT_AT_ROOT, is_conflict=True)
         places = None if document is None or path.route == () else _places(call, document, path, None, budget)
         value = value_of(call, rest[1])
         if document is not None and places is not None:

@@ -104,7 +104,7 @@ def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: byt
             raise CommandError("ERR bad expansion")
     plan.scales &= not is_fixed
     if call.db.read_as(key, BloomFilter) is not None:
-        raise CommandError(EXISTS)
+        raise CommandError(EXISTS, is_conflict=True)
     store(call, key, plan.build(call), "bf.reserve")
     return OK
 
@@ -136,7 +136,7 @@ def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None:
         if plan is None:
-            raise CommandError(NOT_FOUND)
+            raise CommandError(NOT_FOUND, is_conflict=True)
         bloom = _create(call, key, plan)
     return _add_all(call, key, bloom, items)
 
@@ -250,7 +250,7 @@ def card(call: Call, key: bytes) -> Reply:
 
 def _existing(call: Call, key: bytes) -> BloomFilter:
     if (bloom := call.db.read_as(key, BloomFilter)) is None:
-        raise CommandError(NOT_FOUND)
+        raise CommandError(NOT_FOUND, is_conflict=True)
     return bloom
 
 
@@ -303,7 +303,7 @@ def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None:
         if cursor != 1:
-            raise CommandError(NOT_FOUND)
+            raise CommandError(NOT_FOUND, is_conflict=True)
         try:
             header = Header.parse(data)
         except ValueError:

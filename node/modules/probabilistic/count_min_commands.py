@@ -26,13 +26,13 @@ _LOG_OF_HALF = array("f", [math.log10(0.5)])[0]
 
 def _existing(sketch: CountMinSketch | None) -> CountMinSketch:
     if sketch is None:
-        raise CommandError("CMS: key does not exist")
+        raise CommandError("CMS: key does not exist", is_conflict=True)
     return sketch
 
 
 def _require_new(call: Call, key: bytes) -> None:
     if call.db.read(key) is not None:
-        raise CommandError("CMS: key already exists")
+        raise CommandError("CMS: key already exists", is_conflict=True)
 
 
 def _positive(text: bytes, error: str) -> int:

@@ -56,7 +56,7 @@ def reserve(call: Call, key: bytes, capacity: bytes, *options: bytes) -> Reply:
     if wanted < 2 * bucket_size:
         raise CommandError(TOO_SMALL)
     if call.db.read_as(key, CuckooFilter) is not None:
-        raise CommandError(EXISTS)
+        raise CommandError(EXISTS, is_conflict=True)
     store(call, key, _build(call, wanted, bucket_size, iterations, expansion), "cf.reserve")
     return OK
 
@@ -98,7 +98,7 @@ def _add_one(call: Call, key: bytes, item: bytes, *, is_unique: bool) -> Reply:
     if isinstance(outcome, CommandError):
         raise outcome
     if outcome == FULL:
-        raise CommandError("Filter is full")
+        raise CommandError("Filter is full", is_conflict=True)
     return outcome == ADDED
 
 
@@ -144,7 +144,7 @@ def _opened(call: Call, key: bytes, cuckoo: CuckooFilter | None, capacity: int |
     """Return the filter to add to. Create a missing one if there is a capacity."""
     if cuckoo is None:
         if capacity is None:
-            raise CommandError(NOT_FOUND)
+            raise CommandError(NOT_FOUND, is_conflict=True)
         bucket_size = defaults.cf_bucket_size(call)
         iterations = defaults.cf_max_iterations(call)
         expansion = defaults.cf_expansion_factor(call)
@@ -223,7 +223,7 @@ def _to_change(call: Call, key: bytes, missing: str) -> CuckooFilter:
     except CommandError:  # Redis has the same reply for another type
         cuckoo = None
     if cuckoo is None:
-        raise CommandError(missing)
+        raise CommandError(missing, is_conflict=True)
     return cuckoo
 
 
@@ -242,7 +242,7 @@ def compact(call: Call, key: bytes) -> Reply:
 
 def _existing(call: Call, key: bytes) -> CuckooFilter:
     if (cuckoo := call.db.read_as(key, CuckooFilter)) is None:
-        raise CommandError(NOT_FOUND)
+        raise CommandError(NOT_FOUND, is_conflict=True)
     return cuckoo
 
 
@@ -289,11 +289,11 @@ def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
     cuckoo = call.db.change_as(key, CuckooFilter)
     if cursor == 1:
         if cuckoo is not None:
-            raise CommandError(EXISTS)
+            raise CommandError(EXISTS, is_conflict=True)
         store(call, key, _from_header(call, data), "cf.loadchunk")
         return OK
     if cuckoo is None:
-        raise CommandError(NOT_FOUND)
+        raise CommandError(NOT_FOUND, is_conflict=True)
     place = cuckoo.locate(cursor - len(data))
     if not data or place is None or place[1] + len(data) > place[0].size:
         raise CommandError("Couldn't load chunk!")

@@ -88,7 +88,9 @@ def require(condition: object, what: str) -> None:
 
 def refusal(call: Call, size: float, limit: int, too_large: str, kept: int = 0) -> CommandError | None:
     """Return an error unless a value may grow by `size` bytes from the `kept` that it has."""
-    if kept + size > (MAX_REPLAYED_BYTES if call.is_replaying else limit):
+    if call.is_replaying and kept + size > MAX_REPLAYED_BYTES:
+        raise CommandError(too_large)  # as the reply for one item, it would go unnoticed
+    if kept + size > limit and not call.is_replaying:
         return CommandError(too_large)
     if kept + size > SMALL_BYTES and not call.has_room_for(int(size), kept):
         return CommandError(NO_ROOM)

@@ -40,7 +40,7 @@ def _error(text: str) -> CommandError:
 
 def _existing(digest: TDigest | None) -> TDigest:
     if digest is None:
-        raise _error("key does not exist")
+        raise CommandError(PREFIX + "key does not exist", is_conflict=True)
     return digest
 
 
@@ -66,7 +66,7 @@ def create(call: Call, key: bytes, *options: bytes) -> Reply:
     if len(options) not in (0, 2):
         raise wrong_count("tdigest.create")
     if call.db.read_as(key, TDigest) is not None:
-        raise _error("key already exists")
+        raise CommandError(PREFIX + "key already exists", is_conflict=True)
     if options and position_of(b"COMPRESSION", options) is None:
         raise _error("wrong keyword")
     compression = _positive(options[1], "compression parameter") if options else DEFAULT_COMPRESSION

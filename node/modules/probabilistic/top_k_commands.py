@@ -34,7 +34,7 @@ TOO_LARGE = "ERR Insufficient memory to create topk data structure"
 
 def _existing(sketch: TopK | None) -> TopK:
     if sketch is None:
-        raise CommandError("TopK: key does not exist")
+        raise CommandError("TopK: key does not exist", is_conflict=True)
     return sketch
 
 
@@ -54,7 +54,7 @@ def reserve(call: Call, key: bytes, topk: bytes, *options: bytes) -> Reply:
     if len(options) not in (0, len(DEFAULTS)):
         raise wrong_count("topk.reserve")
     if call.db.read(key) is not None:
-        raise CommandError("TopK: key already exists")
+        raise CommandError("TopK: key already exists", is_conflict=True)
     options, most = options or DEFAULTS, (1 << 32) - 1
     k = _in_range(topk, 1, most if call.is_replaying else MAX_K, "TopK: invalid k")
     width = _in_range(options[0], 1, most, "TopK: invalid width")

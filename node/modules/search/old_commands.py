@@ -112,9 +112,9 @@ def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes)
         raise CommandError("Invalid Redis key")
     if present is None or (old := db.read_hash(key)) is None:
         if b"NOCREATE" in addition.switches:
-            raise CommandError("Document does not exist")
+            raise CommandError("Document does not exist", is_conflict=True)
     elif b"REPLACE" not in addition.switches:
-        raise CommandError("Document already exists")
+        raise CommandError("Document already exists", is_conflict=True)
     elif addition.condition is not None and not _holds(call, addition.condition, entry.definition, old):
         return Status(b"NOADD")
     pairs = *addition.pairs, *special_fields.pairs_for(call, entry, addition.special)

@@ -93,7 +93,7 @@ def default_policy(call: Call) -> bytes:
 def create(call: Call, key: bytes, *words: bytes) -> Reply:
     settings = _parse_settings(Options("ts.create", words))
     if call.db.peek(key) is not None:
-        raise CommandError("ERR TSDB: key already exists")
+        raise CommandError("ERR TSDB: key already exists", is_conflict=True)
     _new_series(call, key, settings)
     call.db.changed(key, "ts.create")
     return OK
@@ -192,12 +192,12 @@ def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
 def _ends_of_new_rule(db: Database, key: bytes, name: bytes) -> tuple[Series, Series]:
     source = changed_series(db, key)
     if source.source_series(db) is not None:
-        raise CommandError("ERR TSDB: the source key already has a source rule")
+        raise CommandError("ERR TSDB: the source key already has a source rule", is_conflict=True)
     destination = changed_series(db, name)
     if destination.rules_in_force(db):
-        raise CommandError("ERR TSDB: the destination key already has a dst rule")
+        raise CommandError("ERR TSDB: the destination key already has a dst rule", is_conflict=True)
     if destination.source_series(db) is not None:
-        raise CommandError("ERR TSDB: the destination key already has a src rule")
+        raise CommandError("ERR TSDB: the destination key already has a src rule", is_conflict=True)
     return source, destination
 
 
@@ -212,7 +212,7 @@ def delete_rule(call: Call, key: bytes, name: bytes) -> Reply:
     db = call.db
     source = changed_series(db, key)
     if source.destination(db, name) is None:
-        raise CommandError("ERR TSDB: compaction rule does not exist")
+        raise CommandError("ERR TSDB: compaction rule does not exist", is_conflict=True)
     destination = changed_series(db, name)
     del source.rules[name]
     destination.source = None

@@ -234,7 +234,9 @@ class SeriesIndex(LabelIndex):
 
 def as_series(value: Value | None) -> Series:
     if type(value) is not Series:
-        raise CommandError("ERR TSDB: the key does not exist" if value is None else WRONG_TYPE)
+        raise CommandError(
+            "ERR TSDB: the key does not exist" if value is None else WRONG_TYPE, is_conflict=True
+        )
     return value
 
 

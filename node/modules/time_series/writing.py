@@ -71,7 +71,7 @@ def _store(
             follow_append(db, series, previous, time, value)
         return True
     if time < previous and time < series.earliest:
-        raise CommandError("ERR TSDB: Timestamp is older than retention")
+        raise CommandError("ERR TSDB: Timestamp is older than retention", is_conflict=True)
     if (policy != b"last" or math.isnan(value)) and (old := _value_at(series, time)) is not None:
         if (
             math.isnan(old) != math.isnan(value)
@@ -103,7 +103,7 @@ def _value_at(series: Series, time: int) -> float | None:
 
 def _merged(policy: bytes, old: float, new: float) -> float:
     if policy == b"block":
-        raise CommandError(_DUPLICATE)
+        raise CommandError(_DUPLICATE, is_conflict=True)
     if math.isnan(old) or math.isnan(new):
         return old if math.isnan(new) else new
     return {b"first": old, b"min": min(new, old), b"max": max(new, old), b"sum": old + new}[policy]
@@ -255,7 +255,7 @@ def _change_by(
     db = call.db
     series = db.for_change(key)
     if series is not None and type(series) is not Series:
-        raise CommandError(WRONG_TYPE)
+        raise CommandError(WRONG_TYPE, is_conflict=True)
     change = sample_text_loops.parse_value(amount) if len(amount) <= _SHORT_NUMBER else _NAN
     if math.isnan(change) or not change:  # an amount may have more forms than a value, and must not underflow
         change = require_float(amount, "ERR TSDB: invalid increase/decrease value")
@@ -264,7 +264,9 @@ def _change_by(
         series = create_for_sample(call, key, Options(command, words))
     tail = series.timeline.tail
     if time < tail.last_time:
-        raise CommandError("TSDB: timestamp must be equal to or higher than the maximum existing timestamp")
+        raise CommandError(
+            "TSDB: timestamp must be equal to or higher than the maximum existing timestamp", is_conflict=True
+        )
     if math.isnan(tail.last_value) and not call.is_replaying:
         raise CommandError("ERR TSDB: cannot increment/decrement NaN value")
     if not _append(db, key, series, time, value := tail.last_value + sign * change, command):

@@ -39,7 +39,7 @@ def parse_vector(args: Sequence[bytes]) -> tuple[Vector, Sequence[bytes]]:
 
 
 def dimension_mismatch(given: int, stored: int) -> CommandError:
-    return CommandError(f"ERR Vector dimension mismatch - got {given} but set has {stored}")
+    return CommandError(f"ERR Vector dimension mismatch - got {given} but set has {stored}", is_conflict=True)
 
 
 def check_fits_projection(vector: Vector, projection: Vector) -> None:

@@ -97,15 +97,15 @@ def _new_set(call: Call, vector: Vector, reduced: int, options: _Options) -> Vec
 
 def _check_fits(vectors: VectorSet, vector: Vector, reduced: int, options: _Options) -> None:
     if vectors.layout.quantization is not options.quantization:
-        raise CommandError("ERR asked quantization mismatch with existing vector set")
+        raise CommandError("ERR asked quantization mismatch with existing vector set", is_conflict=True)
     if vectors.links != options.links:
-        raise CommandError("ERR asked M value mismatch with existing vector set")
+        raise CommandError("ERR asked M value mismatch with existing vector set", is_conflict=True)
     if vectors.layout.dimensions != (len(vector) if vectors.projection is None else reduced):
         raise dimension_mismatch(len(vector), vectors.layout.dimensions)
     if vectors.projection is not None:
         check_fits_projection(vector, vectors.projection)
     elif reduced:
-        raise CommandError("ERR cannot add projection to existing set without projection")
+        raise CommandError("ERR cannot add projection to existing set without projection", is_conflict=True)
 
 
 def remove(call: Call, key: bytes, name: bytes) -> Reply:

@@ -17,8 +17,13 @@ from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.server import Server
+from shoal.node.server.writes.replay_failures import Cause
 
 _TO_REPAIR = "make a backup of your AOF file, then use shoal check-aof --fix <filename.manifest>"
+_TO_LOAD = (
+    "Loading the rest would lose this write. Start with the directives and plug-ins of the server that wrote"
+    " the file, or run BGREWRITEAOF on that server"
+)
 
 
 class LoadingFailed(Exception):  # noqa: N818
@@ -32,9 +37,12 @@ class AofLoader:
         self._server = server
         self._directory = directory
         self._log = log
-        self._command_offset = 0
+        self._path = Path()
+        """The current file."""
+        self._script_errors: list[CommandError] = []
+        """Those of a suspended script that has just ended."""
         self._failed, self._first_failure = 0, ""
-        """The commands of the current file that returned an error."""
+        """The commands of the current file whose errors did not stop the load."""
 
     def run(self) -> Slices[None]:
         """Load every file in the manifest. Raises LoadingFailed."""
@@ -92,7 +100,8 @@ class AofLoader:
     def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
         started = self._directory.disk.system.monotonic()
         self._failed, self._first_failure = 0, ""
-        cursor = ReplayCursor(self._server.context, self._server.replay, self._count_errors)
+        self._path = self._directory.path(file.name)
+        cursor = ReplayCursor(self._server.context, self._server.replay, self._script_errors.extend)
         is_complete, size = yield from self._replay(file.name, cursor)
         if not is_complete:
             self._truncate(file.name, cursor.committed, size, is_last=is_last)
@@ -135,7 +144,8 @@ class AofLoader:
                         cursor.shift(reader.offset)
                     yield from self._run_all(cursor, reader.feed(chunk))
         except AofError as error:
-            raise LoadingFailed(_describe(error, path)) from None
+            place = f"{path} at offset {error.offset} ({error})"
+            raise LoadingFailed(f"Bad file format reading the append only file {place}: {_TO_REPAIR}") from None
         except RdbError as error:
             raise LoadingFailed(f"Error reading the RDB base file {path}: {error}") from None
         except OSError as error:
@@ -151,30 +161,36 @@ class AofLoader:
         self._server.replication.positions.loaded.read(commands)
         waiting = deque([argv for argv, _ in commands])
         while waiting:
+            argv = waiting[0]
+            start = cursor.committed
             if (errors := cursor.run_compiled(waiting)) is None:
-                argv = waiting.popleft()
-                self._run(cursor, argv, commands[-1 - len(waiting)][1])
+                waiting.popleft()
+                errors = self._run(cursor, argv, commands[-1 - len(waiting)][1])
             else:
                 cursor.shift(commands[-1 - len(waiting)][1] - cursor.position)  # annotations count too
-                if errors:
-                    self._command_offset = commands[-2 - len(waiting)][1]  # where EXEC begins
-                    self._count_errors(errors)
             while self._server.gates.is_script_suspended:
                 yield 0
+            for error in errors or self._script_errors:
+                self._count_or_refuse(error, argv, start)
+            self._script_errors.clear()
         yield len(commands)
 
-    def _run(self, cursor: ReplayCursor, argv: Arguments, end: int) -> None:
-        self._command_offset = cursor.position
+    def _run(self, cursor: ReplayCursor, argv: Arguments, end: int) -> list[CommandError]:
         if not self._server.replay.knows(argv):
             name = argv[0][:64].decode("utf-8", "replace")
-            raise AofError(f"Unknown command '{name}' reading the append only file", cursor.position)
-        if errors := cursor.run(argv, end):
-            self._count_errors(errors)
+            place = f"{self._path} at offset {cursor.position}"
+            raise LoadingFailed(f"Unknown command {name!r} reading the append only file {place}")
+        return cursor.run(argv, end)
 
-    def _count_errors(self, errors: list[CommandError]) -> None:
-        for error in errors:
-            self._failed += 1
-            self._first_failure = self._first_failure or f"at offset {self._command_offset}: {error}"
+    def _count_or_refuse(self, error: CommandError, argv: Arguments, offset: int) -> None:
+        """Count an error that any server would get from this file. Raises LoadingFailed for any other."""
+        failure = self._server.replay.classify(error, argv)
+        if failure.cause is Cause.UNSUPPORTED:
+            raise LoadingFailed(
+                f"Cannot apply the append only file {self._path} at offset {offset}: {failure}. {_TO_LOAD}."
+            )
+        self._failed += 1
+        self._first_failure = self._first_failure or f"at offset {offset}: {failure}"
 
     def _truncate(self, name: str, valid_until: int, size: int, *, is_last: bool) -> None:
         """Remove an incomplete command or transaction from the end of the file, if a crash explains it.
@@ -202,10 +218,3 @@ class AofLoader:
             raise LoadingFailed(f"Error truncating the AOF file {path}: {error}") from None
         self._server.aof.current_size -= size - valid_until
         self._log.warning(f"AOF {name} loaded anyway because aof-load-truncated is enabled")
-
-
-def _describe(error: AofError, path: Path) -> str:
-    if str(error).startswith("Unknown command"):
-        return f"{error} {path} at offset {error.offset}"
-    place = f"{path} at offset {error.offset} ({error})"
-    return f"Bad file format reading the append only file {place}: {_TO_REPAIR}"

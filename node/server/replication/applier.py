@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from shoal.cluster.effects import Level
-from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.replication.stream import (
     command_size,
@@ -18,7 +17,7 @@ from shoal.node.resp.writer import encode_commands
 from shoal.node.server.replay import Applied, Replay
 from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.writes.failed_writes import INTERNAL_ERROR
+from shoal.node.server.writes.replay_failures import Cause
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 _ARRAY = ord("*")
@@ -120,9 +119,6 @@ class ReplicationApplier:
                 if self._raw[cursor.position] != _ARRAY or self._raw[end - 2 : end] != b"\r\n":
                     failure = "the primary's stream is not made of plain commands"
                     break
-                if not self._replay.knows(argv):
-                    self._refuse_unknown(f"'{_name(argv)}', a command")
-                    return
                 errors = cursor.run(argv, end)
             if errors and self._must_stop_at(errors, argv, committed):
                 return
@@ -136,18 +132,30 @@ class ReplicationApplier:
             self._link.drop(failure)
 
     def _must_stop_at(self, errors: list[CommandError], argv: Sequence[bytes], committed: int) -> bool:
-        """Log a command's errors. Starts a full sync if they show that this node could not apply it."""
-        self._log_errors(errors, argv)
-        if any(str(error) == SYNTAX_ERROR for error in errors):
-            self.cursor.committed = committed  # the offset must not include this command
-            self._refuse_unknown(f"'{_name(argv)}' with an option")
-        elif any(str(error).startswith(INTERNAL_ERROR) for error in errors):
+        """Stop before a write that has failed, and request a full sync. Other errors are only logged.
+
+        What goes wrong without the rule: the replica skips the write, but claims an offset that includes it.
+        It confirms WAIT, and could win an election with a dataset that was never complete.
+        The rule: the offset returns to `committed`, where the command or its transaction begins. Until the
+        full sync ends, the link is down, and the data ages until the replica may not stand for election.
+        A conflict counts too, because it proves that the datasets differ. Only a writable replica may differ.
+        Why it ends: the snapshot contains the command's result, and loads unless that has an unknown type.
+        If such commands recur, the replica backs off between full syncs.
+        """
+        may_differ = not self._context.config.replica_read_only
+        for error in errors:
+            failure = self._replay.classify(error, argv)
+            if failure.cause is Cause.HARMLESS or (failure.cause is Cause.CONFLICT and may_differ):
+                self._context.log(Level.WARNING, f"The primary's command {failure}. Replication goes on.")
+                continue
             self.cursor.committed = committed
             self._end_batch()
-            self._link.force_full_sync("A command of the primary has failed here. Starting a full sync.")
-        else:
-            return False
-        return True
+            self._link.force_full_sync(
+                f"== CRITICAL == This replica cannot apply a write of its primary: {failure}. "
+                "Starting a full sync."
+            )
+            return True
+        return False
 
     def _are_all_plain(self) -> bool:
         """Check the spelling of all waiting commands, because compiled handlers run several at a time."""
@@ -164,33 +172,10 @@ class ReplicationApplier:
             self.cursor.shift(-size)
             self._stream.forward(applied)
 
-    def _refuse_unknown(self, what: str) -> None:
-        """Stop before a command or option that this version does not support.
-
-        How it arises: the primary runs another version, and a client uses a feature that only it has.
-        What goes wrong without the rule: the replica skips the write, but claims an offset that includes it.
-        It could win an election with a dataset that was never complete.
-        The rule: replication stops here and the replica requests a full sync. Until that ends, the link shows
-        as down, and the data ages until the replica may not stand for election.
-        Why it ends: the snapshot contains the command's result, and loads unless that has an unknown type.
-        If such commands recur, the replica backs off between full syncs.
-        """
-        self._end_batch()
-        self._link.force_full_sync(
-            f"== CRITICAL == The primary's stream holds {what} this version does not "
-            "know. Replication stops before it, rather than go on without what it did, and begins anew."
-        )
-
-    def _log_errors(self, errors: list[CommandError], argv: Sequence[bytes]) -> None:
-        for error in errors:
-            self._context.log(
-                Level.WARNING,
-                f"== CRITICAL == This replica cannot apply '{_name(argv)}' from its primary: {error}. "
-                "Its data may differ from now on.",
-            )
-
     def _script_ended(self, errors: list[CommandError]) -> None:
-        self._log_errors(errors, self._replay.suspension.command)
+        # All that preceded the script was forwarded when it was suspended.
+        if self._must_stop_at(errors, self._replay.suspension.command, committed=0):
+            return
         self._run_waiting()
         self._link.script_ended()
 
@@ -203,7 +188,3 @@ class ReplicationApplier:
         self._waiting.clear()
         while self.cursor.is_suspended:
             self._replay.suspension.resume()
-
-
-def _name(argv: Sequence[bytes]) -> str:
-    return argv[0][:64].lower().decode("utf-8", "replace")

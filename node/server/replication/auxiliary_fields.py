@@ -35,7 +35,7 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     fields |= context.pops.snapshot_fields()
     fields |= context.keys_in_doubt.snapshot_fields()
     fields |= provenance_fields(context, history)
-    if history.backlog is not None:
+    if history.backlog is not None and not history.has_diverged:
         fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
         fields[b"repl-id"] = history.replid.encode()
         fields[b"repl-offset"] = b"%d" % history.offset

@@ -91,6 +91,10 @@ class FullSyncReceiver:
         context, auxiliary = self._context, self.loader.auxiliary
         if not self.loader.reader.finished:
             raise RdbError("it ends too early")
+        database = auxiliary.get(b"repl-stream-db", b"")
+        index = int(database) if database.isdigit() else 0
+        if index >= len(context.keyspace.databases):
+            raise RdbError(f"the primary writes to database {index}, which this server lacks")
         self._open_gates()
         self._last_copy.report_loss(self._snapshot)
         self._psync_server.disconnect_replicas()
@@ -105,9 +109,7 @@ class FullSyncReceiver:
         for text in self.loader.warnings:
             context.log(Level.WARNING, text)
         self._on_full_sync(auxiliary)
-        database = auxiliary.get(b"repl-stream-db", b"")
-        index = int(database) if database.isdigit() else 0
-        return index if index < len(context.keyspace.databases) else 0
+        return index
 
     def close(self) -> None:
         """Discard what has been loaded."""

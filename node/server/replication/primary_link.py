@@ -111,8 +111,6 @@ class PrimaryLink:
         self._is_keeping = False
         """Whether its snapshot is complete, and waits until the old dataset is saved aside."""
         self._applier = ReplicationApplier(context, replay, stream, self, database_index)
-        self._needs_full_sync = False
-        """Whether to request a full sync even if the primary could continue."""
         self._forced_full_syncs = 0
         self._psync: PsyncClient | None = None
         self._proof = LinkProof(context, None)
@@ -177,8 +175,8 @@ class PrimaryLink:
                 listening_port=config.replica_announce_port
                 or (config.tls_replication and config.tls_port)
                 or config.port,
-                replid=history.replid if not self._needs_full_sync else "?",
-                next_offset=history.offset + 1 if not self._needs_full_sync else -1,
+                replid=history.replid if not history.has_diverged else "?",
+                next_offset=history.offset + 1 if not history.has_diverged else -1,
                 version=VALKEY_VERSION,
                 announced_ip=config.replica_announce_ip,
                 login=login.commands,
@@ -358,7 +356,7 @@ class PrimaryLink:
 
     def force_full_sync(self, reason: str) -> None:
         """Reconnect and request a full sync, with exponential back-off."""
-        self._needs_full_sync = True
+        self._stream.history.has_diverged = True
         delay_ms = min(MAX_RETRY_MS << self._forced_full_syncs, MAX_FULL_SYNC_RETRY_MS)
         self._forced_full_syncs = min(self._forced_full_syncs + 1, MAX_FULL_SYNC_RETRY_MS // MAX_RETRY_MS)
         self.drop(reason, min_delay_ms=delay_ms)
@@ -467,7 +465,7 @@ class PrimaryLink:
         except RdbError as error:
             self.drop(f"Failed trying to load the MASTER synchronization DB: {error}")
             return
-        self.incoming, self._needs_full_sync = None, False
+        self.incoming = None
         self.session.db = self._context.keyspace.databases[database_index]
         self._context.log(Level.NOTICE, "MASTER <-> REPLICA sync: Finished with success")
         self._connected()

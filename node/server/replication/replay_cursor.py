@@ -49,14 +49,19 @@ class ReplayCursor:
         self.committed += distance
 
     def run(self, argv: Arguments, end: int) -> list[CommandError]:
-        """Run or queue the command that ends at offset `end`, and return its errors."""
+        """Run or queue the command that ends at offset `end`, and return its errors.
+
+        The items that a command such as TS.MADD refuses do not count. Redis propagates them with the others.
+        """
+        was_in_transaction = self.in_transaction
         reply = self._replay.apply(self.session, argv)
         self.position = end
         if reply is NO_REPLY and self._gates.is_script_suspended:
             self.is_suspended = True
         elif self.session.transaction is None:
             self.committed = end
-        return errors_in(reply)
+        is_list_of_items = type(reply) is list and not was_in_transaction
+        return [] if is_list_of_items else errors_in(reply)
 
     def run_compiled(self, waiting: deque[Arguments]) -> list[CommandError] | None:
         """See `Replay.apply_compiled`. Returns the errors, or None if nothing ran."""

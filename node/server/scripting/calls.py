@@ -12,10 +12,12 @@ from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.checks import WRONG_ARITY, ScriptChecks
 from shoal.node.server.scripting.debugger import ScriptDebugger
 from shoal.node.server.scripting.script_run import ScriptRun
+from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import EVERYWHERE
+from shoal.node.server.writes.replay_failures import Cause, cause_of
 
 
 class CompiledScripts(Protocol):
@@ -54,6 +56,8 @@ class ScriptCalls:
         self.compiled: CompiledScripts | None = None
         self.debugger: ScriptDebugger | None = None
         """The debugger of the running script, if it has one."""
+        self.unapplied: CommandError | None = None
+        """The error of the first write that a replayed script could not make. The script may catch it."""
 
     def begin(self, run: ScriptRun) -> None:
         run.begin(self.session)
@@ -99,6 +103,8 @@ class ScriptCalls:
                 entry.rejected_calls += 1
             if debugger is not None:
                 debugger.command_refused(error.text)
+            if run.caller.is_replay:
+                self._note_replay_error(entry, error)
             return error.with_traceback(None)  # or it would form a cycle with the caller's frame
         propagation, timer = self._runner.propagation, self._runner.timer
         propagation.targets, began_ns = run.targets, timer.started_ns
@@ -112,7 +118,13 @@ class ScriptCalls:
             self._tracking.command_ran(run.caller.tracker, entry, argv)
         if debugger is not None:
             debugger.command_answered(reply)
+        if isinstance(reply, CommandError) and run.caller.is_replay:
+            self._note_replay_error(entry, reply)
         return reply
+
+    def _note_replay_error(self, entry: CommandEntry | None, error: CommandError) -> None:
+        if self.unapplied is None and cause_of(entry, error) is Cause.UNSUPPORTED:
+            self.unapplied = error
 
     def _unknown_command(self, argv: Sequence[bytes]) -> str:
         if len(argv) == 1 and argv[0].lower() in self._table.subcommands:

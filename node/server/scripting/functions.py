@@ -118,7 +118,7 @@ class Functions:
         name, _ = split_header(code)
         libraries = self.libraries
         if name in libraries and not replace:
-            raise CommandError(b"ERR Library '" + name + b"' already exists")
+            raise CommandError(b"ERR Library '" + name + b"' already exists", is_conflict=True)
         others = {known: library for known, library in libraries.items() if known != name}
         return {**others, name: self._compile(code, others)}
 
@@ -126,7 +126,7 @@ class Functions:
         libraries = dict(self.libraries)
         for name in names:
             if libraries.pop(name, None) is None:
-                raise CommandError("ERR Library not found")
+                raise CommandError("ERR Library not found", is_conflict=True)
         return libraries
 
     def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
@@ -134,7 +134,7 @@ class Functions:
         for code in codes:
             name, _ = split_header(code)
             if name in libraries and not replace:
-                raise CommandError(b"ERR Library " + name + b" already exists")
+                raise CommandError(b"ERR Library " + name + b" already exists", is_conflict=True)
             libraries.pop(name, None)
             libraries[name] = self._compile(code, libraries)
         return libraries
@@ -196,7 +196,7 @@ class Functions:
         taken = {known.lower() for other in others.values() for known in other.functions}
         for registered in found:
             if registered.name.lower() in taken:
-                raise CommandError(b"ERR Function " + registered.name + b" already exists")
+                raise CommandError(b"ERR Function " + registered.name + b" already exists", is_conflict=True)
         library.functions = {registered.name: self._function(registered) for registered in found}
         return library
 

@@ -128,9 +128,20 @@ class Scripts:
         run = ScriptRun(script, caller, read_only, self._timer.started_ns, slot, is_spanning)
         run.is_ordinary = self.calls.debugger is None and not caller.is_replay
         self.calls.checks.check_start(run)
+        execute = self._replay if caller.is_replay else self._execute
         if script.is_bounded:
-            return self._execute((run, keys, arguments))
-        return self.suspension.run(caller, self._execute, (run, keys, arguments))
+            return execute((run, keys, arguments))
+        return self.suspension.run(caller, execute, (run, keys, arguments))
+
+    def _replay(self, given: tuple[ScriptRun, int, Sequence[bytes]]) -> Reply:
+        """Run a script from a primary or an AOF. Returns the error of a write that it could not make."""
+        self.calls.unapplied = None
+        try:
+            self._execute(given)
+        except CommandError:
+            if self.calls.unapplied is None:
+                raise
+        return self.calls.unapplied
 
     def _execute(self, given: tuple[ScriptRun, int, Sequence[bytes]]) -> Reply:
         run, keys, arguments = given

@@ -224,16 +224,17 @@ def test_redis_8_8_stream_state_arrives_by_sync_restore_and_aof(tmp_path: Path, 
 
 @pytest.mark.parametrize("is_transaction", [False, True])
 def test_a_replica_asks_for_a_snapshot_after_an_option_that_it_does_not_know(tmp_path, is_transaction):
-    unknown = "GEOSEARCHSTORE result places BYPOLYGON 3 0 0 0 5 5 0"
-    lines = ["MULTI", "INCR n", unknown, "EXEC"] if is_transaction else [unknown]
+    unknown = "DEBUG REPLICATE SET key value FUTURE"
+    lines = (
+        ["DEBUG REPLICATE MULTI", "INCR n", unknown, "DEBUG REPLICATE EXEC"] if is_transaction else [unknown]
+    )
     with two_nodes(tmp_path, "valkey 9.1", "shoal") as (primary, replica):
         follow(replica, primary)
         run(primary, "GEOADD places 1 1 here", *lines)
         catch_up(replica, primary)
         assert contents(replica) == contents(primary)
-        wait_for_log(replica, "with an option this version does not know")
-        restart_from_files(replica, primary)
-        wait_for_log(replica, "1 commands of appendonly.aof.1.incr.aof failed")
+        wait_for_log(replica, "'set' failed with 'ERR syntax error'")
+        assert primary.info("stats")["sync_full"] == "2"
 
 
 def test_the_log_names_the_servers_that_cannot_load_a_saved_file(tmp_path: Path) -> None:

@@ -201,7 +201,7 @@ def test_an_unknown_command_in_the_stream_forces_a_full_sync(tmp_path: Path) -> 
         primary.set("key", "before it")
         primary.hset("hash", "field", "value")
         primary.set("key", "after it")
-        until(lambda: "a command this version does not know" in log.read_text(), "the command is refused")
+        until(lambda: "'hset' failed with 'ERR unknown command'" in log.read_text(), "the command is refused")
         until(lambda: replica.get("key") == b"after it", "the second full sync is done")
         assert replica.hgetall("hash") == {b"field": b"value"}
         assert syncs(primary) == (2, 0)

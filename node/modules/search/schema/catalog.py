@@ -125,7 +125,7 @@ class Catalog(ModuleData):
 def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
     """Look up an index or an alias. Redis's commands differ in how they spell the error."""
     if (entry := call.module_data(Catalog).find(name)) is None:
-        raise CommandError(error)
+        raise CommandError(error, is_conflict=True)
     return entry
 
 

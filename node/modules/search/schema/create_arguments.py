@@ -88,7 +88,7 @@ def with_fields(definition: Definition, words: Words, is_strict: bool) -> Defini
         if is_strict:
             _require_supported(field, definition)
         if field.name in fields:
-            raise CommandError(f"Duplicate field in schema - {shown(field.name)}")
+            raise CommandError(f"Duplicate field in schema - {shown(field.name)}", is_conflict=True)
         fields[field.name] = field
         if len(fields) > MAX_FIELDS:
             raise CommandError(f"Schema is limited to {MAX_FIELDS} fields")

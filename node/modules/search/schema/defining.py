@@ -27,7 +27,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     if call.db.index != 0 and not (call.is_replaying or call.has_own_data):
         raise CommandError("Cannot create index on db != 0")
     if arguments[0] in catalog.entries:
-        raise CommandError("Index already exists")
+        raise CommandError("Index already exists", is_conflict=True)
     _check_room(call)
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
@@ -163,14 +163,14 @@ def parse_drop_modes(options: tuple[bytes, ...]) -> list[bytes]:
 def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
     catalog = call.module_data(Catalog)
     if alias in catalog.aliases and name in catalog.entries:
-        raise CommandError("Alias already exists")
+        raise CommandError("Alias already exists", is_conflict=True)
     return ft_aliasupdate(call, alias, name)
 
 
 def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
     catalog = call.module_data(Catalog)
     if name not in catalog.entries:
-        raise CommandError("Unknown index name (or name is an alias itself)")
+        raise CommandError("Unknown index name (or name is an alias itself)", is_conflict=True)
     catalog.aliases[alias] = name
     call.module_data_changed()
     propagate_if_own(call, b"FT.ALIASUPDATE", alias, name)
@@ -179,7 +179,7 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
 
 def ft_aliasdel(call: Call, alias: bytes) -> Reply:
     if call.module_data(Catalog).aliases.pop(alias, None) is None:
-        raise CommandError("Alias does not exist")
+        raise CommandError("Alias does not exist", is_conflict=True)
     call.module_data_changed()
     propagate_if_own(call, b"FT.ALIASDEL", alias)
     return OK

@@ -50,6 +50,8 @@ def cluster_flushslots(session: ServerSession) -> Reply:
 
 
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
+    if session.is_replay and session.server.cluster is None:
+        return OK  # a standalone replica of a cluster's node has no slots
     cluster = cluster_of(session)
     request = _request(parse_slot(slot), action.lower(), rest)
     if session.is_replay:

@@ -62,5 +62,5 @@ class ReplicationDirectives:
     propagation_error_behavior = Choice(
         "ignore",
         ("ignore", "panic", "panic-on-replicas"),
-        caveat="none: a replica never skips an unknown command, and goes on after other errors",
+        caveat="none: after a write that it cannot apply, a replica asks for a full sync",
     )

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from shoal.node.resp.writer import encode_command
-from shoal.node.runtime.disk.aof_loader import AofLoader
+from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
@@ -20,6 +20,7 @@ from tests.unit.server.replication.pair import Pair, contents, linked_pair
 
 SLOW = b"redis.call('incr', KEYS[1]) for i = 1, 400000 do end return redis.call('incr', KEYS[1])"
 EVAL = (b"EVAL", SLOW, b"1", b"count")
+UNSUPPORTED = (b"EVAL", b"for i = 1, 400000 do end return redis.call('nothing')", b"0")
 MIN_TURNS = 5
 LOADING = "LOADING Redis is loading the dataset in memory"
 
@@ -70,7 +71,7 @@ def test_clients_get_replies_while_a_script_from_the_aof_runs(tmp_path: Path, in
 
 
 def test_a_replayed_script_that_fails_late_is_counted_as_failed(tmp_path: Path) -> None:
-    failing = (b"EVAL", b"for i = 1, 400000 do end return redis.call('nothing')", b"0")
+    failing = (b"EVAL", b"for i = 1, 400000 do end return redis.error_reply('its own')", b"0")
     node = load_with_script(tmp_path, failing, (b"SET", b"z", b"26"))
     log = tmp_path / "log"
     for keys in AofLoader(node.server, node.append_only.directory, Log(str(log), "notice")).run():
@@ -78,6 +79,13 @@ def test_a_replayed_script_that_fails_late_is_counted_as_failed(tmp_path: Path) 
             node.server.begin_turn(node.server.keyspace.now_ms + 1)
     assert "1 commands of appendonly.aof.1.incr.aof failed, the first at offset 0" in log.read_text()
     assert Client(node.server, "127.0.0.1:9")("GET", "z") == "26"
+
+
+def test_a_replayed_script_whose_write_fails_late_stops_the_load(tmp_path: Path) -> None:
+    node = load_with_script(tmp_path, UNSUPPORTED)
+    with pytest.raises(LoadingFailed, match="at offset 0: 'eval' failed"):
+        for _ in AofLoader(node.server, node.append_only.directory, Log("", "nothing")).run():
+            node.server.begin_turn(node.server.keyspace.now_ms + 1)
 
 
 # --- from our primary ------------------------------------------------------------------------------
@@ -93,6 +101,22 @@ def pair_with_slow_script() -> tuple[Pair, Client]:
     client = Client(pair.replica, "127.0.0.1:9")
     assert client("GET", "count").startswith("BUSY")
     return pair, client
+
+
+def test_a_replica_does_not_confirm_a_script_whose_write_fails_late() -> None:
+    pair = linked_pair()
+    speed_up_clock(pair.replica)
+    pair.write(b"SET", b"a", b"1")
+    history = pair.replica.replication.history
+    before = pair.primary.replication.history.offset
+    pair.primary.replication.stream.forward(encode_command(UNSUPPORTED))
+    pair.perform_effects()
+    pair.deliver()
+    assert pair.replica.gates.is_script_suspended
+    while pair.replica.gates.is_script_suspended:
+        pair.turn()
+    assert history.offset == before
+    assert not pair.replica.replication.progress().primary_link_up
 
 
 def test_a_replicas_offset_excludes_a_script_until_it_ends() -> None:
