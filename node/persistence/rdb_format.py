@@ -118,8 +118,6 @@ UNSUPPORTED_OPCODES = {
     HASH_TEMPLATE: "templates of hashes (Redis 8.10), which are not supported",
     VALKEY_UPDATE: "commands that changed the data during the save (Valkey 9.2), which are not supported: "
     "let that server save once more, by SAVE",
-    VALKEY_SLOT_IMPORT: "slots of which a Valkey node had received only a part: let the migration end there, "
-    "or cancel it, and save again",
 }
 """For error messages: the meaning of each opcode, and a workaround if there is one."""
 

@@ -6,9 +6,10 @@ follow it directly.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple, TypeAlias
 
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, format_handoffs
 from shoal.node.dataset.storage.records import StringBatch
 from shoal.node.dataset.types.module_values import DATA_CLASSES, ModuleData
 from shoal.node.dataset.types.values import Value, is_empty, type_name
@@ -16,6 +17,7 @@ from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
 from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
+from shoal.node.persistence.migration_records import REDIS_TASK_FIELD, parse_redis_task, read_valkey_import
 from shoal.node.persistence.module_encoding import AFTER_KEYS, IN_DATABASE, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
 from shoal.node.persistence.rdb_values import ValueReader, load_type
@@ -143,6 +145,7 @@ class RdbReader:
         self._received = 0
         self._needed = 0
         self._events: list[Event] = []
+        self._handoffs: list[Handoff] = []
         self._database = 0
         self._key = b""
         self._value: ValueReader | None = None
@@ -299,12 +302,26 @@ class RdbReader:
         if resolved == rdb.KEY_METADATA:
             for _ in range(source.length()):
                 _skip_metadata(source)
+        elif resolved == rdb.VALKEY_SLOT_IMPORT:
+            self._add_migration(lambda: read_valkey_import(source))
         elif resolved in rdb.UNSUPPORTED_OPCODES:
             raise RdbError(f"it holds {rdb.UNSUPPORTED_OPCODES[resolved]}")
         elif resolved != rdb.KEY_NOT_EVICTED:
             raise RdbError(f"unknown opcode {opcode}")
 
+    def _add_migration(self, read: Callable[[], Handoff | None]) -> None:
+        """Report another server's migration in the auxiliary field that Shoal has for its own."""
+        try:
+            handoff = read()
+        except ValueError as error:
+            raise RdbError(f"cannot read the record of a slot migration: {error}") from None
+        if handoff is not None:
+            self._handoffs.append(handoff)
+            self._events.append(Auxiliary(HANDOFFS_FIELD, format_handoffs(self._handoffs).encode()))
+
     def _read_auxiliary(self, name: bytes, value: bytes) -> None:
+        if name == REDIS_TASK_FIELD and value:
+            self._add_migration(lambda: parse_redis_task(value))
         if name != rdb.OPTIONAL_DATA:
             self._events.append(Auxiliary(name, value))
             return

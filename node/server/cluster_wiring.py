@@ -10,6 +10,8 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.routing import sole_owner
 from shoal.cluster.settings import ClusterSettings
+from shoal.cluster.slot_owners.handoffs import slots_in_stages
+from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.saved import SavedConfig, restore_view
 from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
 from shoal.node.server.cluster.layout_steps import LayoutSteps
@@ -44,6 +46,8 @@ def join_cluster(
     dataset = KeyCounts(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         saved = replace(saved, clean_stop=None)
+    if saved is not None and server.replication.loaded_imports:
+        saved = _with_imports(saved, server.replication.loaded_imports, now_ms)
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard)
     health = partial(health_check.check, [each for each in CONDITIONS if each.health], server)
     server.cluster = ClusterMode(
@@ -66,6 +70,19 @@ def join_cluster(
     if machine.view.myself.is_primary and not (server.replication.is_restart_clean or machine.is_durable):
         server.doubt_log.take_over(None)
     return server.cluster
+
+
+def _with_imports(saved: SavedConfig, imports: list[Handoff], now_ms: int) -> SavedConfig:
+    """Add the unfinished imports of another server's files, so that their keys are hidden and discarded.
+
+    A record may be older than the rest of the files. So it counts only for slots that still belong to another
+    shard, and that no later migration has opened. The keys of other slots may be the only copies.
+    """
+    view = restore_view(saved, now_ms)
+    slots = view.assigned_bits & ~view.myself.shard_primary.slot_bits
+    slots &= ~(view.importing_bits | slots_in_stages(view, *Stage))
+    added = [replace(each, slots=each.slots & slots) for each in imports if each.slots & slots]
+    return replace(saved, handoffs=(*added, *saved.handoffs))
 
 
 def _apply_durable_mode(server: Server) -> None:

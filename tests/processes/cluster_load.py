@@ -35,8 +35,8 @@ Address = tuple[str, int]
 class Connection:
     """One connection; replies come in the order of the commands."""
 
-    def __init__(self, address: Address) -> None:
-        self._socket = socket.create_connection(address, timeout=SOCKET_SECONDS)
+    def __init__(self, address: Address, timeout: float = SOCKET_SECONDS) -> None:
+        self._socket = socket.create_connection(address, timeout=timeout)
         self._reader = hiredis.Reader()
 
     def send(self, data: bytes) -> None:

@@ -15,6 +15,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.runtime.disk.aof_directory import AofDirectory
 from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
+from shoal.node.server.replication.auxiliary_fields import parse_foreign_imports
 from shoal.node.server.replication.replay_cursor import ReplayCursor
 from shoal.node.server.server import Server
 from shoal.node.server.writes.replay_failures import Cause
@@ -139,13 +140,16 @@ class AofLoader:
                         self._server.doubt_log.load(rdb.auxiliary)
                         self._server.replication.provenance.load(rdb.auxiliary)
                         self._server.replication.positions.loaded.load(rdb.auxiliary)
+                        self._server.replication.loaded_imports = parse_foreign_imports(rdb.auxiliary)
                         chunk, rdb = rdb.reader.surplus, None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)
                     yield from self._run_all(cursor, reader.feed(chunk))
         except AofError as error:
             place = f"{path} at offset {error.offset} ({error})"
-            raise LoadingFailed(f"Bad file format reading the append only file {place}: {_TO_REPAIR}") from None
+            raise LoadingFailed(
+                f"Bad file format reading the append only file {place}: {_TO_REPAIR}"
+            ) from None
         except RdbError as error:
             raise LoadingFailed(f"Error reading the RDB base file {path}: {error}") from None
         except OSError as error:

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from shoal.cluster.state.handoff_state import format_ranges
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.resp.replies import OK, CommandError, Reply
@@ -49,6 +50,11 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
         loading = _load_last_snapshot(server, log, aof.directory.disk, stop, is_replica=is_replica)
         await _load_in_slices(loading, server, system)
         server.replication.files_loaded(stop, is_replica=is_replica)
+    for handoff in server.replication.loaded_imports if saved is None else ():
+        log.warning(
+            f"The files were saved during an import of the slots {format_ranges(handoff.slots)}."
+            " The keys of these slots are loaded, but may be incomplete or outdated."
+        )
     server.replication.stamps.files_loaded()
     server.replication.positions.files_loaded()
     system.freeze_existing_objects()

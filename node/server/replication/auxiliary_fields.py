@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, format_handoffs
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs, parse_handoffs
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.persistence.migration_records import FOREIGN_PEER
 from shoal.node.replication.history import REPLID_SIZE
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding
@@ -55,6 +56,15 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
 def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
     """Return the records of slot migrations that a replica has at the snapshot's offset."""
     return fields.get(PUBLISHED_HANDOFFS_FIELD, fields.get(HANDOFFS_FIELD, b""))
+
+
+def parse_foreign_imports(fields: Mapping[bytes, bytes]) -> list[Handoff]:
+    """Return the atomic imports of Redis or Valkey that were running when the snapshot was taken."""
+    try:
+        handoffs = parse_handoffs(fields.get(HANDOFFS_FIELD, b"").decode("latin-1"))
+    except ValueError:  # those of a later release
+        return []
+    return [each for each in handoffs if each.peer == FOREIGN_PEER and each.stage is Stage.ARRIVING]
 
 
 def parse_position(fields: Mapping[bytes, bytes]) -> tuple[str, int, int] | None:

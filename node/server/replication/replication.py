@@ -19,7 +19,11 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
-from shoal.node.server.replication.auxiliary_fields import parse_position, parse_published_handoffs
+from shoal.node.server.replication.auxiliary_fields import (
+    parse_foreign_imports,
+    parse_position,
+    parse_published_handoffs,
+)
 from shoal.node.server.replication.failover import CoordinatedFailover
 from shoal.node.server.replication.full_sync_receiver import FullSyncReceiver
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
@@ -40,6 +44,7 @@ from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
 if TYPE_CHECKING:
+    from shoal.cluster.state.handoff_state import Handoff
     from shoal.cluster.state.stop_records import CleanStop
 
 _UNBLOCKED = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
@@ -97,6 +102,8 @@ class Replication:
         """The selected database in that snapshot."""
         self.loaded_handoffs = b""
         """The records of slot migrations at the offset from which this node resumed."""
+        self.loaded_imports: list[Handoff] = []
+        """The unfinished imports of Redis or Valkey in the loaded files. Their nodes.conf has no handoffs."""
         self._loaded_offset: int | None = None
         """The offset from which this node resumed, if its snapshot had one."""
         self.is_restart_clean = False
@@ -190,6 +197,7 @@ class Replication:
         self.markers.load(auxiliary)
         self.provenance.load(auxiliary)
         self.positions.loaded.load(auxiliary)
+        self.loaded_imports = parse_foreign_imports(auxiliary)
         keyspace, position = self._context.keyspace, parse_position(auxiliary)
         if position is None:
             return

@@ -282,7 +282,7 @@ def test_invalid_data_is_rejected_with_the_reason(body, message):
         (b"\x17\x01p\x00", "'p': it holds a path hash (Valkey 9.2), which is not supported"),
         (b"\x18\x01s\x00", "'s': it is of an unknown object type 24"),
         (b"\xf2*1", "let that server save once more"),
-        (b"\xf3\x01A\x01\x00\x00", "let the migration end there"),
+        (b"\xf3\x01A\x01\x00\x00", "a slot migration has an invalid name"),
         (b"\xf1\x00", "opcode 241"),
     ],
 )

@@ -10,12 +10,13 @@ from typing import NamedTuple
 
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.slot_sets import slots_of
-from shoal.cluster.state.handoff_state import Handoff, Stage, format_handoffs
+from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.node import Node
 from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.doubt_log import INHERIT
 from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.commands.cluster_mode import foreign_migrations
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.cluster_mode.cluster_migration import (
     check_can_export,
@@ -37,7 +38,7 @@ class _Request(NamedTuple):
 
 def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
     if session.is_replay:
-        return _follow_valkey(session, kind.upper(), args)
+        return _follow(session, kind.upper(), args)
     migrations, view = migrations_of(session), cluster_of(session).view
     match kind.upper():
         case protocol.ESTABLISH if not session.in_exec:
@@ -146,17 +147,17 @@ def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
     return "is paused" if migrations.is_suspended else ""
 
 
-def _follow_valkey(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Reply:
-    """Hide the keys that a Valkey primary is importing. It propagates every message that it receives."""
-    migrations = session.server.slot_migrations
-    if migrations is not None and kind in (protocol.ESTABLISH, protocol.FINISH):
-        records = [
-            record for record in migrations.journal.handoffs.values() if record.name.encode() not in args
-        ]
-        if kind == protocol.ESTABLISH:
-            source, name, slots = _parse(args)
-            records.append(Handoff(name, Stage.ARRIVING, slots, source, ""))
-        migrations.journal.copy(format_handoffs(records).encode())
+def _follow(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Reply:
+    """Apply a record of Redis or Valkey. Valkey also propagates messages that concern only the primary."""
+    if kind == protocol.ESTABLISH:
+        request = _parse(args)
+        foreign_migrations.begin_valkey_import(session.server, request.name, request.slots)
+    elif kind == protocol.FINISH:
+        foreign_migrations.end_valkey_import(session.server, args)
+    elif kind == b"CONF":
+        for option, value in zip(args[::2], args[1::2], strict=False):
+            if option.upper() == b"ASM-TASK":
+                foreign_migrations.set_redis_task(session.server, value)
     return OK
 
 

@@ -13,6 +13,7 @@ from shoal.cluster.slot_sets import ranges_of, ranges_to_bits, slots_of
 from shoal.node.commands.counts import parse_slot
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
+from shoal.node.server.commands.cluster_mode import foreign_migrations
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.cluster_mode.cluster_slots import parse_ranges
 from shoal.node.server.jobs.stepping import SLICE_NS
@@ -51,6 +52,8 @@ def trimslots(session: ServerSession, *args: bytes) -> Reply:
             again = Blocked(BlockReason.PAUSE, session.steady_ms, [b"TRIMSLOTS", *args])
             session.server.blocked.block(session, again)
             return NO_REPLY
+    if session.is_replay:
+        foreign_migrations.forget_trimmed(session.server)
     return OK
 
 
