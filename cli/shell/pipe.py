@@ -28,7 +28,8 @@ from shoal.cluster.slots import key_slot
 from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_commands
 
-_SESSION_COMMANDS = {b"AUTH", b"HELLO", b"SELECT", b"RESET"}
+_LOGINS = {b"AUTH", b"HELLO"}
+_SESSION_COMMANDS = {*_LOGINS, b"SELECT", b"RESET"}
 _FOR_EACH_PRIMARY = {b"WAIT", b"WAITAOF", b"SCRIPT LOAD", b"FUNCTION LOAD"}
 _NEED_ONE_CONNECTION = {
     b"WATCH", b"QUIT", b"MONITOR", b"SYNC", b"PSYNC", b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE",
@@ -47,14 +48,35 @@ _Batch = list[list[bytes]]
 def run_pipe(session: Session) -> tuple[int, int]:
     """Return the number of errors and of all replies."""
     with closing(PipeProgress(has_bar=not session.as_redis_cli)) as progress:
+        session.connection()  # fail before waiting for input
+        chunks = _log_in(session, progress.read_input(), progress)
         if session.means_all_shards():
             with closing(Router(session.seeds, session.open)) as router, _fewer_collections():
-                _ClusterLoad(session, router, progress).run(_parse(progress.read_input()))
+                _ClusterLoad(session, router, progress).run(_parse(chunks))
         else:
-            _stream(session.connection(), progress.read_input(), progress)
+            _stream(session.connection(), chunks, progress)
             if progress.has_redirects:
                 session.notes.say(_HOW_TO_ROUTE)
     return progress.errors, progress.replies
+
+
+def _log_in(session: Session, chunks: Iterator[bytes], progress: PipeProgress) -> Iterator[bytes]:
+    """Run the input's first command if it is AUTH or HELLO, and return the remaining input unchanged.
+
+    The load has commands of its own, such as ECHO, which may need that login.
+    """
+    parser = CommandParser()
+    parser.restrict(True)  # it stops after one command, or at one that is too large for a login
+    start = b""
+    for chunk in chunks:
+        start += chunk
+        commands = parser.feed(chunk)
+        if commands and commands[0][0].upper() in _LOGINS:
+            progress.count(session.run(commands[0]))
+            start = start[len(start) - parser.unparsed :]
+        if commands or parser.error is not None:
+            break
+    return itertools.chain([start], chunks)
 
 
 @contextmanager
@@ -113,7 +135,7 @@ class _ClusterLoad:
         self._keys_of = KeyFinder(session.reconnected).keys_of
         self._transaction: _Batch = []
         """The commands since MULTI, which are sent together with their EXEC."""
-        self._completed = 0
+        self._completed = progress.replies
         """How many commands at the start of the input have their replies."""
 
     def run(self, batches: Iterator[_Batch]) -> None:

@@ -12,7 +12,7 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.main import main
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.blocking import encode_command
+from shoal.cli.network.blocking import BlockingClient, encode_command
 from shoal.cli.running import parse_arguments
 from shoal.cli.shell.monitor import ClusterMonitor
 from shoal.cli.shell.router import Request, Router
@@ -209,3 +209,22 @@ def test_a_load_keeps_its_order_through_ask_tryagain_and_moved(cli, pair, monkey
         assert cli("--pipe", input=lines) == Outcome(0, "errors: 0, replies: 8\n", "")
     assert ask(target, "LRANGE", "b", 0, -1) == ["1", "3"]
     assert ask(target, "LRANGE", "{b}new", 0, -1) == ["x", "y", "2", "z"]
+
+
+@pytest.mark.parametrize("names_node", [False, True])
+@pytest.mark.parametrize(
+    "login", [b"AUTH secret\r\n", encode_command(("hello", 3, "AUTH", "default", "secret"))]
+)
+def test_the_input_of_a_pipe_may_begin_with_the_login(cli, pair, login, names_node):
+    arguments = ("-p", port_of(pair[0])) if names_node else ()
+    writes = b"SET f 1\nINCR f\n" if names_node else b"SET a 1\nSET f 2\n"
+    with ExitStack() as stack:
+        admins = [stack.enter_context(closing(BlockingClient(Address(HOST, port_of(each))))) for each in pair]
+        for admin in admins:
+            admin.call("PING")  # the node has accepted it before there is a password
+        for admin in admins:
+            admin.call("CONFIG", "SET", "requirepass", "secret")
+            stack.callback(admin.call, "CONFIG", "SET", "requirepass", "")
+        assert cli(*arguments, "--pipe", input=b"AUTH wrong\n" + writes).status == 1
+        assert cli(*arguments, "--pipe", input=login + writes) == Outcome(0, "errors: 0, replies: 3\n", "")
+    assert ask(pair[0], "INCR", "f") == 3
