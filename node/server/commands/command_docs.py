@@ -132,6 +132,8 @@ def _key_spec(key: KeySpec) -> Reply:
 
 def _argument(argument: Arg) -> Reply:
     shown: dict[bytes, Reply] = {b"name": argument.name.encode(), b"type": argument.type.encode()}
+    if not argument.arguments:
+        shown[b"display_text"] = argument.name.encode()
     if argument.key_spec is not None:
         shown[b"key_spec_index"] = argument.key_spec
     if argument.token is not None:

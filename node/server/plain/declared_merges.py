@@ -9,6 +9,7 @@ from random import Random
 
 from shoal.node.commands.spec import Merged
 from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.merges import Merge, array, elements, map_like, pairs, text
@@ -155,8 +156,13 @@ def _memory_stats(replies: list[bytes]) -> bytes:
     sums[b"keys.bytes-per-key"] = dataset // keys if keys else 0
     sums[b"dataset.percentage"] = dataset * 100 / max(used, 1)
     sums[b"peak.percentage"] = used * 100 / max(sums[b"peak.allocated"], 1)
-    sums[b"fragmentation"] = max(float(each.split()[-1].lstrip(b",")) for each in values[b"fragmentation"])
-    return encode({**sums}, 3 if replies[0].startswith(b"%") else 2)
+    merged: dict[bytes, Reply] = {**sums}
+    for name, some in values.items():
+        if name == b"fragmentation" or name.endswith(b".ratio"):
+            merged[name] = max(float(each.split()[-1].lstrip(b",")) for each in some)
+        elif name.removeprefix(b"db.").isdigit():
+            merged[name] = {text(field): sum(map(_number, sizes)) for field, sizes in _by_name(some).items()}
+    return encode({**merged}, 3 if replies[0].startswith(b"%") else 2)
 
 
 _GENERAL: dict[Merged, Merge] = {

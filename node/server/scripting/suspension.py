@@ -170,6 +170,7 @@ class Suspension:
         assert worker is not None and session is not None
         keyspace, propagation, tracking = self._context.keyspace, self._runner.propagation, self._tracking
         now_ms, keyspace.now_ms = keyspace.now_ms, self._now_ms
+        session.time_us = None  # a script may be waiting for TIME to advance; its keys still do not expire
         outer = propagation.take_unit()
         tracking.running = session
         with Replaying(keyspace, self._is_replaying):

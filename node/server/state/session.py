@@ -377,7 +377,7 @@ class Session(Call, ClientConditions):
     # --- time --------------------------------------------------------------------------------------
 
     def time_of_day_us(self) -> int:
-        """The Unix time in microseconds. It is frozen within a transaction or script."""
+        """The Unix time in microseconds. It is frozen within a transaction or script, until that is busy."""
         caller = self.client
         if caller is self and not self.in_exec:
             return self.keyspace.unix_us()

@@ -219,6 +219,8 @@ def test_logs_and_reports_cover_all_shards(cluster):
     assert client("LATENCY", "HISTORY", "spike") == [[100, 30], [101, 29], [102, 28]]
     histogram = client("LATENCY", "HISTOGRAM", "mset")["mset"]
     assert histogram["calls"] == max(histogram["histogram_usec"].values()) == 3
+    assert client("MEMORY", "STATS")["allocator-rss.ratio"] == 1
+    assert "overhead.hashtable.main" in client("MEMORY", "STATS")["db.0"]
     assert client("MEMORY", "STATS")["keys.count"] == client("MEMORY", "DOCTOR").count("Shard ") == 3
 
 

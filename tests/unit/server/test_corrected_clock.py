@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from shoal.cluster.events import Tick
@@ -95,6 +97,17 @@ def test_time_advances_within_a_turn(world):
     world.server.keyspace.unix_us = lambda: next(readings)
     client = world.client()
     assert [client("TIME"), client("TIME")] == [[str(NOW_S), "1"], [str(NOW_S), "2"]]
+
+
+def test_time_advances_in_a_busy_script(world):
+    server, client = world.server, world.client()
+    server.timer.clock_ns = count(step=10**10).__next__
+    server.keyspace.unix_us = count(NOW_MS * 1000).__next__
+    waiting = b"local began = redis.call('TIME')[2] while redis.call('TIME')[2] == began do end return 1"
+    client.send(encode_command([b"EVAL", waiting, b"0"]))
+    assert server.gates.is_script_suspended
+    server.suspension.resume()
+    assert client.received() == [1]
 
 
 def test_time_stands_still_within_a_script_and_a_transaction(world):

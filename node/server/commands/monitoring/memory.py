@@ -17,6 +17,30 @@ from shoal.node.server.server_session import ServerSession
 
 MUCH_OVERHEAD = 2
 _REPORT_TIPS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
+_UNMEASURED: dict[bytes, Reply] = {
+    b"replica.fullsync.buffer": 0,
+    b"replicas.repl.buffer": 0,
+    b"clients.normal.shared": 0,
+    b"clients.normal.unshared": 0,
+    b"cluster.links": 0,
+    b"cluster.slot_import": 0,
+    b"overhead.db.hashtable.lut": 0,
+    b"overhead.db.hashtable.rehashing": 0,
+    b"db.dict.rehashing.count": 0,
+    b"allocator.allocated": 0,
+    b"allocator.active": 0,
+    b"allocator.resident": 0,
+    b"allocator.muzzy": 0,
+    b"allocator-fragmentation.ratio": 1.0,
+    b"allocator-fragmentation.bytes": 0,
+    b"allocator-rss.ratio": 1.0,
+    b"allocator-rss.bytes": 0,
+    b"rss-overhead.ratio": 1.0,
+    b"rss-overhead.bytes": 0,
+}
+"""Fields of MEMORY STATS for which Shoal keeps no account, as in INFO. Typed clients fail without them."""
+_DATABASE_OVERHEAD: Reply = {b"overhead.hashtable.main": 0, b"overhead.hashtable.expires": 0}
+"""The key tables count as part of the dataset."""
 
 container(
     "MEMORY",
@@ -74,6 +98,13 @@ def memory_stats(session: ServerSession) -> Reply:
         b"startup.allocated": EMPTY_SERVER_BYTES,
         **{account.stats_field: size for account, size in zip(ACCOUNTS, held_by_jobs(server), strict=True)},
         b"clients.normal": memory.client_bytes(),
+        b"clients.slaves": sum(replica.session.out_bytes for replica in server.replication.stream.attached),
+        b"replication.backlog": memory.backlog_bytes,
+        b"aof.buffer": server.aof.unwritten_bytes,
+        b"lua.caches": sum(map(len, server.scripts.cache.by_body)),
+        b"functions.caches": sum(map(len, server.keyspace.functions)),
+        b"script.VMs": server.scripts.memory_bytes + server.scripts.functions.memory_bytes,
+        **{b"db.%d" % db.index: _DATABASE_OVERHEAD for db in server.keyspace.databases if db.store},
         b"overhead.total": overhead,
         b"keys.count": keys,
         b"keys.bytes-per-key": dataset // keys if keys else 0,
@@ -82,6 +113,7 @@ def memory_stats(session: ServerSession) -> Reply:
         b"peak.percentage": used * 100 / peak if peak else 0.0,
         b"fragmentation": resident / held if held else 1.0,
         b"fragmentation.bytes": resident - held,
+        **_UNMEASURED,
     }
 
 
