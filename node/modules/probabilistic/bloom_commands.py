@@ -114,6 +114,8 @@ def add(call: Call, key: bytes, item: bytes) -> Reply:
     if bloom is None or (outcome := bloom.add(item)) == FULL:
         (reply,) = _add_all(call, key, bloom or _create(call, key, Plan(call)), (item,))
         if isinstance(reply, CommandError):
+            if call.is_replaying:  # Redis also propagates an item that a full filter has refused
+                return False
             raise reply
         return reply
     if outcome == ADDED:

@@ -3,7 +3,8 @@
 How it arises: the writer was another server or version, or had other directives or plug-ins.
 What goes wrong without the rule: the node serves and confirms a dataset that lacks a write.
 The rule: a server propagates only the writes that took effect. So every error counts as a write that this
-node cannot apply, unless it is known to be one that any server would get.
+node cannot apply, unless it is known to be one that any server would get. Where Redis also propagates a
+write that it has refused, as with BF.ADD, the handler gives no error on replay.
 """
 
 from __future__ import annotations

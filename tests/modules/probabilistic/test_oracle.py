@@ -63,6 +63,9 @@ def test_payloads_go_both_ways(oracle):
 def test_files_go_both_ways_and_a_replica_follows(tmp_path):
     writes, later, reads = dataset()
     later += [("BF.ADD", "new", "a"), ("CF.ADD", "newer", "a"), ("CF.DEL", "cuckoo:10:150", 5)]
+    # Redis propagates these although they fail. That must cost no full sync.
+    later += [("BF.RESERVE", "full", 0.01, 1, "NONSCALING"), *(("BF.ADD", "full", item) for item in "abc")]
+    later += [("FT.SUGDEL", "full", "a")]
     compressing = [read for read in reads if read[0] == "TDIGEST.QUANTILE"]  # a snapshot does that too
     reads += [("BF.DEBUG", "new"), ("CF.DEBUG", "newer")]
     check_files_and_replica(tmp_path, writes + compressing, later, reads, agrees=same_doubles)

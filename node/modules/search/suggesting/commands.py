@@ -49,6 +49,8 @@ def _add_options(options: tuple[bytes, ...]) -> tuple[bool, bytes]:
 
 
 def ft_sugdel(call: Call, key: bytes, text: bytes) -> Reply:
+    if call.is_replaying and not isinstance(call.db.peek(key), Suggestions):
+        return 0  # Redis propagates the command before it checks the key's type
     suggestions = call.db.change_as(key, Suggestions)
     if suggestions is None or not loops.fits(text) or not suggestions.table.remove(text):
         return 0
