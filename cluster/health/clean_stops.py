@@ -19,6 +19,8 @@ The rule:
 - Offsets must be comparable across these restarts, and an AOF has none. So nodes.conf records the offset of
   a clean stop, and the node continues from there. If it is replaced before it serves, it reports no more
   than that offset: what it has written by itself since, such as expiries, makes its copy no newer.
+- Such a primary feeds its replicas before it knows whether it was replaced. If it was, they are as outdated
+  as it is. Their sync proves nothing, and their offsets are from another history than the successor's.
 Why it ends: the primary returns, or an operator gives up its writes with CLUSTER FAILOVER FORCE. A primary
 that returns with other data or none is treated as after a crash.
 
@@ -109,10 +111,29 @@ def advance(context: Context) -> None:
     if view.resumed_offset and view.state_ok and me.is_primary:
         view.resumed_offset = 0
         context.persist()
+    if me.primary is not None and me.primary.has_resumed:
+        _set_unconfirmed_primary(context, is_unconfirmed=True)
     if context.topology_changed and view.votes(me) != context.startup.was_voter:
         context.startup.was_voter = view.votes(me)
         if context.startup.was_voter and not context.is_durable:
             _doubt_unheard_primaries(context)
+
+
+def _set_unconfirmed_primary(context: Context, *, is_unconfirmed: bool) -> None:
+    if context.view.has_unconfirmed_primary != is_unconfirmed:
+        context.view.has_unconfirmed_primary = is_unconfirmed
+        context.persist()
+
+
+def leave_unconfirmed_primary(context: Context) -> None:
+    """Mark our copy as outdated, because it is from a primary that has turned out to be replaced.
+
+    Until we sync, we report the least offset that shows data. A successor that was empty at its clean stop
+    would yield to a greater offset than its own.
+    """
+    context.myself.is_outdated = True
+    context.view.resumed_offset = 1
+    _set_unconfirmed_primary(context, is_unconfirmed=False)
 
 
 def _doubt_unheard_primaries(context: Context) -> None:
@@ -165,6 +186,8 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
     A packet on an older link may be from before the stop.
     """
     sender.has_resumed = MessageFlag.RESUMED in header.message_flags
+    if sender is context.myself.primary and header.cluster_ok and header.replica_of is None:
+        _set_unconfirmed_primary(context, is_unconfirmed=False)
     if MessageFlag.STOPPED in header.message_flags:
         sender.final_offset = header.replication_offset
         sender.stopped_ms = context.now_ms

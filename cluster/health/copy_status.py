@@ -28,7 +28,7 @@ class CopyStatus(Enum):
         "and too few voters can tell whether it has missed writes"
     )
     TOO_OLD = "disconnected from the primary for longer than allowed"
-    NOT_SYNCED = "this replica has restarted from old files or has been a primary, and has not synced since"
+    NOT_SYNCED = "this replica's data is from old files or a replaced primary, and it has not synced since"
     CRASHED = "this replica has crashed, and cannot tell whether its primary has saved more writes"
     MISSED_IMPORT = "this replica may lack the keys of slots that its primary has imported"
     BEHIND = "the primary has stopped with writes that this replica lacks"

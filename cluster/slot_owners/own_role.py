@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
+from shoal.cluster.health import clean_stops
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
@@ -25,6 +26,8 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         view.unassign(me.slot_bits)
         me.migrate_to = False
         me.is_outdated = True
+    elif view.has_unconfirmed_primary and primary is not me.primary:
+        clean_stops.leave_unconfirmed_primary(context)
     for slot in slots_of(context.kept_bits & view.importing_bits):
         view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
     context.kept_bits = 0
@@ -54,6 +57,7 @@ def become_primary(context: Context, *, has_all_writes: bool = False) -> None:
     assert context.myself.is_replica, "only a replica is promoted"
     context.view.make_primary(context.myself)
     context.view.awaits_copy = False
+    context.view.has_unconfirmed_primary = False
     context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None

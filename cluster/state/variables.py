@@ -88,9 +88,14 @@ class Variables:
     clean_stop: CleanStop | None = variable("cleanStop", None, parse_clean_stop)
     """Set from a stop with current data files until the next start (see clean_stops.py)."""
     resumed_offset: int = variable("resumedOffset", 0, parse_number)
-    """The offset of the clean stop from which this primary has restarted, until it serves or syncs."""
+    """The offset of the clean stop from which this primary has restarted, until it serves or syncs.
+
+    It is 1 on a replica that has left such a primary, until it syncs.
+    """
     has_left_early: bool = flag("leftEarly")
     """Whether this replica has exited while its primary may have had more, and has not synced since."""
+    has_unconfirmed_primary: bool = flag("primaryUnconfirmed")
+    """Whether our primary has not served since it restarted from a clean stop, and so may be replaced."""
     retired: frozenset[str] = ids("durableRetired")
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")
