@@ -132,6 +132,9 @@ class DataLoaded:
 class Stopping:
     """The node has finished its data files, and exits once it has saved nodes.conf. This has no effects."""
 
+    is_in_script: bool
+    """Whether a script is unfinished. Its writes are in the dataset, but not in the files."""
+
 
 @dataclass(frozen=True, slots=True)
 class DatasetCopied:

@@ -357,7 +357,7 @@ class ClusterMachine:
             case ReplicationProgress():
                 own_progress.update(context, event)
             case Stopping():
-                clean_stops.stop(context)
+                clean_stops.stop(context, is_in_script=event.is_in_script)
                 return context.finish()
             case ReplicasObserved():
                 replica_progress.observe(context, event)

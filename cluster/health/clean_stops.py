@@ -45,7 +45,7 @@ UNKNOWN_OFFSET = 10**MAX_DIGITS - 1
 # This node's own stop and start
 
 
-def stop(context: Context) -> None:
+def stop(context: Context, *, is_in_script: bool) -> None:
     """Record what the next start needs to know. The runtime then saves nodes.conf and exits."""
     if context.is_durable:
         return
@@ -56,7 +56,8 @@ def stop(context: Context) -> None:
     view.has_left_early |= _has_running_primary(context) or _may_have_saved_more(context)
     may_lack_writes = context.startup.restart is Restart.UNCLEAN
     if context.has_current_files and context.has_shard_data and not may_lack_writes:
-        view.clean_stop = CleanStop(context.offset, has_keys=not context.dataset.is_empty())
+        has_keys = None if is_in_script else not context.dataset.is_empty()
+        view.clean_stop = CleanStop(context.offset, has_keys)
 
 
 def _has_running_primary(context: Context) -> bool:

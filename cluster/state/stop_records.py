@@ -10,16 +10,19 @@ from shoal.support.lazy_dataclasses import dataclass
 
 Offsets = tuple[tuple[str, int], ...]
 """Pairs of a node ID and a replication offset."""
+_KEYS_UNKNOWN = 2
 
 
 class CleanStop(NamedTuple):
     """The dataset that a node's files held when it stopped."""
 
     offset: int
-    has_keys: bool
+    has_keys: bool | None
+    """None if an unfinished script may have created the first key, or deleted the last."""
 
     def __str__(self) -> str:
-        return f"{self.offset}/{int(self.has_keys)}"
+        has_keys = _KEYS_UNKNOWN if self.has_keys is None else int(self.has_keys)
+        return f"{self.offset}/{has_keys}"
 
 
 class Restart(Enum):
@@ -48,7 +51,7 @@ class Startup:
 def parse_clean_stop(text: str) -> CleanStop:
     """Parse the text of a `CleanStop`. Raises ValueError."""
     offset, has_keys = map(parse_number, text.split("/"))
-    return CleanStop(offset, bool(has_keys))
+    return CleanStop(offset, None if has_keys == _KEYS_UNKNOWN else bool(has_keys))
 
 
 def format_offsets(offsets: Offsets) -> str:

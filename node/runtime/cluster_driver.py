@@ -155,7 +155,7 @@ class ClusterDriver:
         """Save nodes.conf for the last time, and then announce a primary's final offset."""
         cluster = self.server.cluster
         assert cluster is not None
-        cluster.step(Stopping())
+        cluster.step(Stopping(is_in_script=self.server.gates.is_script_suspended))
         saves.save_now()
         if self._heartbeat is None:
             return

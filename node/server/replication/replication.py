@@ -235,6 +235,8 @@ class Replication:
         if self._loaded_offset is not None:
             return self._loaded_offset == stop.offset
         had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
+        if stop.has_keys is None:
+            return had_keys or bool(self.positions.loaded.segments)  # lost files leave no ancestry
         return had_keys == stop.has_keys
 
     # --- becoming a replica ------------------------------------------------------------------------
