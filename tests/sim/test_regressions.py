@@ -308,6 +308,8 @@ def test_a_primary_without_an_address_times_out_after_the_others_have_restarted(
         node.kill()
     for node in others:
         node.start()
+    cluster.run(100)
+    cluster.ask(others[0], "CONFIG", "SET", "cluster-replica-validity-factor", 0)  # or a crashed one waits
     cluster.run_until(lambda: others[0].view.myself.owns_slots, "its replica takes over")
     cluster.run_until(lambda: cluster.ask_all(others[0], [("GET", KEY)]) == ["value"], "it serves")
 
