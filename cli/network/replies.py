@@ -11,9 +11,9 @@ Source: the RESP protocol specification, version 2 (the tool never sends HELLO, 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import islice
 
 from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.short_replies import parse_flat_arrays, parse_scalars
 
 Reply = bytes | int | ReplyError | list["Reply"] | None
 
@@ -48,9 +48,6 @@ class _Incomplete:
 _INCOMPLETE = _Incomplete()
 _MAX_INTEGER_DIGITS = 20
 _WINDOW_BYTES = 4096
-_COMMON_REPLIES: dict[bytes, Reply] = {b"+OK": b"OK", b"$-1": None}
-_COMMON_REPLIES.update((b":%d" % number, number) for number in range(-2, 1024))
-_SHORT_LENGTHS = {b"$%d" % length: length for length in range(1024)}
 
 
 class ReplyParser:
@@ -85,23 +82,28 @@ class ReplyParser:
         return replies
 
     def _take_short_values(self, replies: list[Reply]) -> None:
-        """Parse a run of numbers and short strings at once, which is several times faster.
+        """Parse a run of short values at once, which is several times faster.
 
         They come from a window within all limits. An array's last element is left for `_place`.
         """
         start = self._position
-        if not self._buffer.startswith((b":", b"$", b"+"), start):
+        kind = bytes(self._buffer[start : start + 1])
+        if kind in (b"", b"-") or (kind == b"*" and self._open_arrays):
             return
-        size = min(_WINDOW_BYTES, self.limits.line, self.limits.bulk, self.limits.total)
+        limits = self.limits
+        size = min(_WINDOW_BYTES, limits.line, limits.bulk, limits.total, limits.elements)
         window = bytes(self._buffer[start : start + size])
         if self._open_arrays:
             innermost = self._open_arrays[-1]
-            values, used = _parse_short_values(window, min(innermost.missing - 1, size))
+            values, used = parse_scalars(window, min(innermost.missing - 1, size))
             innermost.items += values
             innermost.missing -= len(values)
             self._spend(used)
+        elif kind == b"*":
+            arrays, used = parse_flat_arrays(window)
+            replies += [[*array] for array in arrays]
         else:
-            values, used = _parse_short_values(window, size)
+            values, used = parse_scalars(window, size)
             replies += values
         self._position += used
 
@@ -192,32 +194,3 @@ class ReplyParser:
         self._spent_bytes += size
         if self._spent_bytes > self.limits.total:
             raise MalformedReplyError(f"the server's reply is larger than {self.limits.total} bytes")
-
-
-def _parse_short_values(data: bytes, at_most: int) -> tuple[list[Reply], int]:
-    """Parse values up to the first that is not short, whole and plain. Returns them and their size."""
-    first = data.partition(b"\r\n")[0]
-    repeats = min(len(data) // (len(first) + 2), at_most)
-    if first in _COMMON_REPLIES and data.startswith((first + b"\r\n") * repeats):
-        return [_COMMON_REPLIES[first]] * repeats, (len(first) + 2) * repeats
-    lines = data.split(b"\r\n", 2 * at_most)[:-1]
-    remaining = iter(lines)
-    values: list[Reply] = []
-    strings = 0
-    for line in islice(remaining, at_most):
-        if line in _COMMON_REPLIES:
-            values.append(_COMMON_REPLIES[line])
-        elif line in _SHORT_LENGTHS:
-            string = next(remaining, None)
-            if string is None or len(string) != _SHORT_LENGTHS[line]:  # it may contain a line break
-                break
-            values.append(string)
-            strings += 1
-        elif line[:1] == b":" and line[1:].isdigit() and len(line) <= _MAX_INTEGER_DIGITS:
-            values.append(int(line[1:]))
-        elif line[:1] == b"+":
-            values.append(line[1:])
-        else:
-            break
-    parsed = lines[: len(values) + strings]
-    return values, len(b"".join(parsed)) + 2 * len(parsed)

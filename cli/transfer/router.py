@@ -14,7 +14,7 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, Unavaila
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.asking import AskingClient, KeyClient
 from shoal.cli.network.client import Client, Command, Pipeline
-from shoal.cli.network.command_table import CommandTable
+from shoal.cli.network.command_table import CommandTable, Template
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import Cluster
@@ -160,7 +160,8 @@ class Router:
         """Run commands whose only argument is a key, for each key. Returns one column per command."""
 
         def build(_: KeyClient, some: list[bytes]) -> Pipeline:
-            return CommandTable(len(some), *((*name.split(), some) for name in names))
+            templates: list[Template] = [[*name.split(), some] for name in names]
+            return CommandTable(len(some), *templates)
 
         return await self.call_columns(keys, build, len(names))
 

@@ -60,6 +60,7 @@ def main() -> None:
     parser = ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=16)
+    parser.add_argument("--hashes", action="store_true", help="hashes with two fields, in place of strings")
     options = parser.parse_args()
     with (
         TemporaryDirectory() as home,
@@ -71,7 +72,11 @@ def main() -> None:
         with commands.open("wb") as file:
             for number in range(options.keys):
                 value = os.urandom(options.value_bytes).hex()[: options.value_bytes]
-                file.write(hiredis.pack_command(("SET", f"key:{number:012}", value)))
+                key = f"key:{number:012}"
+                command = (
+                    ("HSET", key, "id", number, "name", value) if options.hashes else ("SET", key, value)
+                )
+                file.write(hiredis.pack_command(command))
         run_measured(pipe_into(source), commands)
         for node in source:
             node.ask("ACL", "SETUSER", "default", *DENIED)

@@ -46,6 +46,7 @@ def test_any_split_of_the_input_parses_like_hiredis(replies: list[bytes], cuts: 
 def test_long_runs_of_short_replies_parse_like_hiredis(size: int) -> None:
     mixed = b":-1\r\n$2\r\n:1\r\n$4\r\na\r\nb\r\n$1\r\n\r\r\n$0\r\n\r\n:-70\r\n:99999\r\n+set\r\n$-1\r\n"
     stream = b"+OK\r\n" * 2000 + b"*1500\r\n" + b":1\r\n" * 3000 + b"*400\r\n" + mixed * 100
+    stream += (b"*2\r\n$1\r\na\r\n:1\r\n*0\r\n*1\r\n*1\r\n:2\r\n*9\r\n" + mixed) * 100
     oracle = hiredis.Reader()
     oracle.feed(stream)
     parser = ReplyParser()

@@ -94,6 +94,8 @@ def test_an_import_works_if_only_one_side_has_tls(tmp_path):
         plain.ask("SET", "key", "value")
         output("import", url, "--from", plain.address, "--from-no-tls")
         assert plain.ask("DBSIZE") == 0
+        assert "only in A" in shoal("compare", url, plain.address, "--b-no-tls").stdout
+        assert "only in B" in shoal("compare", plain.address, url).stdout
         output("import", plain.address, "--from", url)
         assert plain.ask("GET", "key") == "value"
 

@@ -144,6 +144,16 @@ def test_search_indexes_go_with_their_database(cluster, old):
     assert not plain(entry, 0).execute_command("FT._LIST")
 
 
+def test_whole_databases_are_copied_and_compared_through_a_plain_port(cluster, old):
+    entry = cluster.plain_node.plain_port
+    plain(old).flushall()
+    assert "Imported 164 keys." in succeeds("import", old, "--from", entry, "--copy")
+    assert "No difference in 164 keys." in succeeds("compare", old, entry)
+    plain(old).flushall()
+    assert "Imported 41 keys." in succeeds("import", old, "--from", url(entry, 2))
+    assert contents(cluster) == [*FILLED[:2], {}, FILLED[3]]
+
+
 def test_a_cluster_is_not_imported_into_itself_even_without_config_get(cluster):
     entry = cluster.plain_node.plain_port
     plain(entry).execute_command("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-config")

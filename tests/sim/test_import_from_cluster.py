@@ -162,6 +162,21 @@ def test_a_shard_is_scanned_again_on_its_next_primary(monkeypatch, event):
     scene.check_import("--copy")
 
 
+def test_a_primary_that_has_restarted_empty_does_not_pass_for_its_shard(monkeypatch):
+    def restart_before_the_replica_can_take_over():
+        replica = scene.replica_of(scene.last)
+        others = [node.host for node in scene.cluster.nodes if node is not replica]
+        scene.cluster.network.cut([replica.host], others)
+        scene.cluster.scheduler.after(900, scene.cluster.network.heal)
+        scene.last.kill()
+        scene.last.start()
+        scene.forbid(*DENIED)
+
+    scene = Scene(monkeypatch, replicas=1)
+    scene.after("DUMP", scene.last, restart_before_the_replica_can_take_over)
+    scene.check_import("--copy")
+
+
 def test_a_large_value_starts_again_on_the_node_to_which_it_moves(scene, monkeypatch):
     monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
     monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from shoal.cli.embedded import Cluster, Server
+from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs
 from shoal.node.persistence.module_encoding import encode_saved
@@ -73,6 +74,18 @@ def test_a_dry_run_names_what_would_be_overwritten_and_changes_nothing(emptied, 
     report = shoal("restore", emptied.url, tmp_path, "--dry-run", "--replace", "--json").document
     assert (report["ok"], report["restored_keys"], report["conflicts"]) == (True, 2, ["a"])
     assert contents(emptied) == {"a": b"newer"}
+
+
+def test_a_restore_fails_if_a_primary_has_restarted_since_it_got_keys(emptied, tmp_path, monkeypatch):
+    async def restart_and_confirm(restorer):
+        emptied.kill(emptied.nodes[1])
+        emptied.restart(emptied.nodes[1])
+        await confirm(restorer)
+
+    confirm = KeyRestorer.confirm
+    monkeypatch.setattr(KeyRestorer, "confirm", restart_and_confirm)
+    done = shoal("restore", emptied.url, tmp_path)
+    assert (done.status, "so it may lack keys" in done.err) == (1, True)
 
 
 def test_one_temporary_server_reads_all_snapshots(emptied, tmp_path, monkeypatch):

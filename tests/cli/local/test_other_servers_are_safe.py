@@ -58,6 +58,7 @@ REFUSED = (
 )
 NEEDS_ITS_TARGET = ("create", "check-aof", "failover")
 CHANGES_NO_SERVER = (
+    "compare",
     *("ls", "status", "logs", "check", "info", "why", "dashboard", "top", "events", "check-rdb"),
     *("completion", "help", "version"),
     "torture",  # it starts its own nodes
