@@ -29,7 +29,7 @@ class CopyStatus(Enum):
     )
     TOO_OLD = "disconnected from the primary for longer than allowed"
     NOT_SYNCED = "this replica's data is from old files or a replaced primary, and it has not synced since"
-    CRASHED = "this replica has crashed, and cannot tell whether its primary has saved more writes"
+    CRASHED = "this replica has crashed or has never synced, and its primary may have saved more writes"
     MISSED_IMPORT = "this replica may lack the keys of slots that its primary has imported"
     BEHIND = "the primary has stopped with writes that this replica lacks"
     NO_COPY = "this replica does not have its primary's data yet"

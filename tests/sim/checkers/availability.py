@@ -79,7 +79,10 @@ class Copies(Checker):
         """The nodes that have not synced since a crash."""
 
     def may_wait_like_redis(self, node: Node, primary: Node, since_ms: int) -> bool:
-        """Whether Redis Cluster would not elect the replica from then on, and that may save writes."""
+        """Whether Redis Cluster would not elect the replica from then on, and that may save writes.
+
+        A replica does not know whether its primary has files, so one without any counts too.
+        """
         config = node.server.config
         factor = config.cluster_replica_validity_factor
         if config.cluster_single_shard or not factor or primary.is_responsive:

@@ -94,6 +94,36 @@ def test_new_nodes_that_have_joined_a_dead_cluster_start_afresh(allows, layout):
     assert (fleet.shape(), kept(fleet)) == ([1 + layout.replicas] * layout.shards, [False] * 3)
 
 
+@both_cures
+def test_a_primary_loses_its_volume_in_a_power_failure(allows):
+    fleet = filled(Layout(1, 2), allows, named=True, appendonly=True)
+    primary = fleet.owner_of(0)
+    replica = replica_of(fleet, primary)
+    fleet.run(3000)
+    for node in fleet.nodes:
+        node.kill(loses_power=True)
+    primary.storage.erase()
+    for node in fleet.nodes:
+        node.start()
+    heal(fleet, allows, replica)
+    assert kept(fleet) == [True] * 3
+
+
+@both_cures
+def test_a_primary_is_lost_before_the_first_sync(allows):
+    fleet = Fleet(0, 3, Layout(1, 2), cluster_allow_data_loss=allows, repl_diskless_sync_delay=5)
+    fleet.run(1)
+    fleet.run_until(lambda: all(node.view.desired_state for node in fleet.nodes), "the bootstrap", every_ms=1)
+    (primary,) = (node for node in fleet.nodes if node.view.myself.owns_slots)
+    replica = replica_of(fleet, primary)
+    replace(fleet, [primary])
+    if not allows:
+        fleet.run(PATIENCE_MS)
+        assert "has never synced" in str(run_tool(fleet, "why cluster", first=replica)[1])
+    heal(fleet, allows, replica)
+    assert (fleet.shape(), kept(fleet)) == ([3], [False] * 3)
+
+
 def test_the_last_member_goes_before_it_admits_a_new_node():
     fleet = filled(Layout(1, 1), True)
     first, last = fleet.nodes
