@@ -238,6 +238,10 @@ class GateChecks:
         self._blocked.block(session, Blocked(BlockReason.PAUSE, None, argv))
         return True
 
+    def hold_on_proxy(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Hold a client of the plain port, but no other whose commands are diverted."""
+        return session.is_on_plain_port and self.hold_until_resumed(session, entry, argv, flags)
+
     def hold_leaving(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         if _is_queued(session, entry):
             return False
