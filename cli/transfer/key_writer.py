@@ -17,7 +17,7 @@ from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, expiry_of, pay
 from shoal.cli.transfer.journal import Entry, Journal, Record
 from shoal.cli.transfer.large_values import read_digest
 from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
-from shoal.cli.transfer.plain_strings import MAX_BYTES, uncompressed_digest
+from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_digests
 from shoal.cli.transfer.router import temporary_error
 
 
@@ -108,12 +108,13 @@ class KeyWriter:
         """Return the key's fingerprint on the target, if the import wrote that value."""
         if entry.target != UNKNOWN:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
-            if entry.target in (current, await _as_uncompressed(link, entry.key, current)):
+            has_expiry = current.expiry_ms == entry.target.expiry_ms
+            if has_expiry and await _has_digest(link, entry.key, current, entry.target.digest):
                 return current
         may_have_arrived_unconfirmed = not entry.incarnation and entry.source != UNKNOWN
         if may_have_arrived_unconfirmed:
             current = await read_fingerprint(link, entry.key, in_chunks=entry.source.is_chunked)
-            if current.digest == entry.source.digest:
+            if await _has_digest(link, entry.key, current, entry.source.digest):
                 return current
         return None
 
@@ -172,15 +173,16 @@ async def read_fingerprint(link: KeyClient, key: bytes, *, in_chunks: bool) -> F
     return Fingerprint(digest, expiry_of(replies[0]))
 
 
-async def _as_uncompressed(link: KeyClient, key: bytes, current: Fingerprint) -> Fingerprint:
-    """Return the fingerprint that a key has in the journal if it was written as a plain string.
+async def _has_digest(link: KeyClient, key: bytes, current: Fingerprint, digest: str) -> bool:
+    """Whether a key with the fingerprint `current` has the value for which the journal has `digest`.
 
-    Those are not read back, and the target may compress one that the source did not.
+    Plain strings are not read back, so theirs is the source's digest. The target may dump one differently:
+    compressed, or as digits in place of an integer.
     """
+    if current.digest == digest:
+        return True
     (string,) = await link.call_many([("GETRANGE", key, 0, MAX_BYTES)])
-    if isinstance(string, bytes) and 0 < len(string) <= MAX_BYTES:
-        return current._replace(digest=uncompressed_digest(string))
-    return current
+    return isinstance(string, bytes) and 0 < len(string) <= MAX_BYTES and digest in plain_digests(string)
 
 
 def _read_back_commands(value: Value) -> list[Command]:

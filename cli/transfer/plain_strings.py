@@ -6,14 +6,18 @@ fraction of the time of RESTORE and DUMP.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 
 from shoal.cli.transfer.fingerprints import FOOTER_BYTES, payload_digest
 
 MAX_BYTES = 1024
 _ONE_BYTE_LENGTHS = 64
 _TWO_BYTE_FLAG = 0x4000
-_INTEGER_HEADERS = (b"\x00\xc0", b"\x00\xc1", b"\x00\xc2")
+_INTEGER_HEADERS = {b"\x00\xc0": 1, b"\x00\xc1": 2, b"\x00\xc2": 4}
+"""Each with the size of the integer that follows it."""
+_INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,9}")
 
 
 def _header(length: int) -> bytes:
@@ -39,6 +43,11 @@ def plain_strings(payloads: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     return strings
 
 
-def uncompressed_digest(string: bytes) -> str:
-    """Return the `payload_digest` that a short string has on a server that does not compress it."""
-    return payload_digest(_header(len(string)) + string + bytes(FOOTER_BYTES))
+def plain_digests(string: bytes) -> list[str]:
+    """Return the `payload_digest` of each payload from which `plain_strings` reads this string."""
+    bodies = [_header(len(string)) + string]
+    if _INTEGER.fullmatch(string):
+        for header, size in _INTEGER_HEADERS.items():
+            with suppress(OverflowError):
+                bodies.append(header + int(string).to_bytes(size, "little", signed=True))
+    return [payload_digest(body + bytes(FOOTER_BYTES)) for body in bodies]

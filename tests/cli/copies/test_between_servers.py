@@ -222,6 +222,24 @@ def test_a_string_that_only_the_target_compresses_is_updated(servers, configure,
     assert (source.ask("DBSIZE"), target.ask("GET", "key")) == (0, "new")
 
 
+@pytest.mark.parametrize("names", [("redis", "shoal"), ("shoal", "valkey")], ids="-to-".join)
+def test_counters_that_change_during_a_move_are_updated(servers, monkeypatch, names):
+    async def write_and_delete(*arguments):
+        for key in (*numbers, "both"):
+            source.ask("INCR", key)
+        target.ask("SET", "both", "07")
+        await delete_copied(*arguments)
+
+    source, target = map(servers.get, names)
+    numbers = [0, -128, 128, -32769, 2**31 - 1, 2**31]
+    write(source, {str(number): f"SET @ {number} EX 9000" for number in numbers} | {"both": "SET @ 7"})
+    delete_copied = Importer.delete_copied
+    monkeypatch.setattr(Importer, "delete_copied", write_and_delete)
+    done = shoal("import", target.address, "--from", source.address, "--json")
+    assert done.document["conflicts"] == source.ask("KEYS", "*") == ["both"]
+    assert target.ask("MGET", *numbers) == [str(number + 1) for number in numbers]
+
+
 def test_a_key_keeps_its_ttl_if_the_clocks_differ(servers, monkeypatch):
     async def read_a_slow_clock(node):
         reading = await read_time(node)
@@ -279,6 +297,16 @@ def test_equal_values_in_different_encodings_are_no_difference(servers, configur
     for key in CORE.keys() - {"number", "expiring", "long zset"}:
         assert a.ask("DUMP", key)[:-10] != b.ask("DUMP", key)[:-10]
     assert differences(a, b) == {}
+
+
+def test_suggestions_are_equal_in_any_order(servers):
+    a, b = servers["redis"], servers["shoal"]
+    words = "FT.SUGADD @ hello 0.1; FT.SUGADD @ help 2 PAYLOAD x; FT.SUGADD @ éclair 3; FT.SUGADD @ abc 1"
+    changes = {"scores": "FT.SUGADD @ éclair 1; FT.SUGADD @ abc 3", "payload": "FT.SUGADD @ help 2 PAYLOAD y"}
+    write(a, dict.fromkeys(["equal", *changes], words))
+    copy(a, b)
+    write(b, changes)
+    assert differences(a, b) == dict.fromkeys(changes, "value")
 
 
 def test_large_values_are_never_read_whole(servers, monkeypatch):
