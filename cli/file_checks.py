@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 
 from shoal.cli.console.output import Json
 from shoal.cli.errors import CliError
+from shoal.node.persistence import doubt_format
 from shoal.node.persistence.aof_manifest import ManifestError, parse_manifest
 from shoal.node.persistence.aof_reader import AofReader
 from shoal.node.persistence.errors import AofError, RdbError
@@ -108,6 +109,12 @@ def read_header(path: Path) -> dict[bytes, bytes]:
             break
         fields[event.name] = event.value
     return fields
+
+
+def keys_in_doubt(header: Mapping[bytes, bytes]) -> list[bytes]:
+    """Return the keys of which an unanswered MIGRATE may have left a copy elsewhere. Raises ValueError."""
+    _, doubts = doubt_format.parse_keys(header.get(doubt_format.FIELD, b""))
+    return list(doubts)
 
 
 class KeylessSnapshot:

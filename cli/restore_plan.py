@@ -26,7 +26,7 @@ class Rank(IntEnum):
 
     SERVED = 0
     SHADOWED = 1
-    """In an importing slot, or on a primary that had not learned of its successor yet."""
+    """In a slot that another node owns, or on a primary that had not learned of its successor yet."""
     PAUSED = 2
     """Complete, but the target of a migration may have served the slot since."""
     HIDDEN = 3
@@ -38,6 +38,8 @@ class Contents(NamedTuple):
 
     occupied: int
     handoffs: Sequence[Handoff]
+    tombstones: Sequence[bytes] = ()
+    """The keys in doubt that it lacks. Another snapshot may have an outdated copy of them."""
 
     def copies(self, rank: Rank) -> int:
         """The slots for which the header gives this rank or a worse one."""
@@ -57,6 +59,7 @@ class Plan(NamedTuple):
     """In the order of the restore."""
     overlap: int
     """The slots that have keys in several parts."""
+    tombstones: frozenset[bytes]
 
 
 def plan_restore(
@@ -71,7 +74,8 @@ def plan_restore(
         occupied = part.slots & contents[part.snapshot.path].occupied
         overlap |= seen & occupied
         seen |= occupied
-    return Plan(parts, overlap)
+    tombstones = frozenset(key for each in contents.values() for key in each.tombstones)
+    return Plan(parts, overlap, tombstones)
 
 
 def _split(
@@ -81,7 +85,8 @@ def _split(
     own = contents[snapshot.path]
     others = [other for other in snapshots if other is not snapshot]
     lost = snapshot.owned & _union(other.owned for other in others if other.epoch > snapshot.epoch)
-    shadowed = (snapshot.importing | lost) & ~own.copies(Rank.PAUSED)
+    stray = own.occupied & owned_slots(others) & ~snapshot.owned
+    shadowed = (snapshot.importing | lost | stray) & ~own.copies(Rank.PAUSED)
 
     def superseded(rank: Rank) -> int:
         return _union(other.owned & ~contents[other.path].copies(rank) for other in others)

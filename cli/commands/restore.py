@@ -18,7 +18,7 @@ from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rul
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
-from shoal.cli.file_checks import read_header
+from shoal.cli.file_checks import keys_in_doubt, read_header
 from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
@@ -95,7 +95,7 @@ async def run_restore(
         target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
         with open_arrivals(target) as arrivals:
             keys = KeyRestorer(loaded, target, arrivals, replace=options.replace, dry_run=dry_run)
-            restorer = Restorer(keys, printer, options, plan.overlap, dry_run=dry_run)
+            restorer = Restorer(keys, printer, options, plan, dry_run=dry_run)
             await arrivals.begin()
             try:
                 for part in plan.parts:
@@ -107,6 +107,7 @@ async def run_restore(
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
     _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
+    _warn_of_revived(keys.revived, printer)
     _summarize(restorer, counts, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
 
@@ -201,6 +202,18 @@ def _report_disputed(keys: Sequence[bytes], printer: Printer, *, knows_owners: b
         printer.error(f"{problem}. To choose their values, restore one of the files with --replace.")
 
 
+def _warn_of_revived(keys: set[bytes], printer: Printer) -> None:
+    """Name the keys that one snapshot has, and another lists as deleted.
+
+    They cannot be left out: a client may have created one anew, between the moments of the two snapshots.
+    """
+    for key in sorted(keys):
+        printer.warning(
+            f"{text_of(key)} was deleted during a migration, but another snapshot has a copy. "
+            "It is included, and is probably outdated."
+        )
+
+
 def _summarize(
     restorer: Restorer, counts: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
 ) -> None:
@@ -237,6 +250,7 @@ async def _check_file(
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         header = read_header(snapshot)
         handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode())
+        in_doubt = keys_in_doubt(header)
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem
     except CliError as problem:
@@ -251,7 +265,10 @@ async def _check_file(
     slots = {home_slot(index) for index in used if index}
     for keys in server.client.scan("COUNT", _SCAN_KEYS):
         slots.update(map(key_slot, keys))
-    return used, Contents(bits_of(slots), handoffs)
+    await server.link.select(0)
+    found = await server.link.call_many([("EXISTS", key) for key in in_doubt])
+    tombstones = [key for key, exists in zip(in_doubt, found, strict=True) if not exists]
+    return used, Contents(bits_of(slots), handoffs, tombstones)
 
 
 def _warn_of_copies(plan: Plan, printer: Printer) -> None:
@@ -279,13 +296,13 @@ class Restorer:
     """Copies snapshots into the cluster, and records what it could not copy."""
 
     def __init__(
-        self, keys: KeyRestorer, printer: Printer, options: MigrateOptions, overlap: int, *, dry_run: bool
+        self, keys: KeyRestorer, printer: Printer, options: MigrateOptions, plan: Plan, *, dry_run: bool
     ) -> None:
         self.keys = keys
         self._dry_run = dry_run
         self._cluster = keys.target.cluster
         self._options = options
-        self._overlap = overlap
+        self._plan = plan
         self.conflicting_libraries: set[str] = set()
         self.rules = CompactionRuleCopier(self._cluster)
         self.indexes = IndexCopier(self._cluster, printer, replace=options.replace, dry_run=dry_run)
@@ -309,7 +326,8 @@ class Restorer:
                 continue
             await self.keys.source.select(index)
             await self.keys.target.select(into)
-            await self.keys.restore(_slots_in(index, slots), _slots_in(index, self._overlap))
+            overlap = _slots_in(index, self._plan.overlap)
+            await self.keys.restore(_slots_in(index, slots), overlap, self._plan.tombstones)
             if not self._dry_run:
                 await self._copy_split_rules()
 

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slots import key_slot
+from shoal.node.persistence.doubt_format import FIELD, Doubts, format_keys, parse_keys
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.keys_in_doubt import FIELD, Doubts, format_keys, parse_keys
 from shoal.node.server.writes.propagation import Propagation
 
 if TYPE_CHECKING:

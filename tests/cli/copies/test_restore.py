@@ -13,6 +13,7 @@ from shoal.cli.embedded import Cluster, Server
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs
+from shoal.node.persistence import doubt_format
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_string
 from shoal.node.server.state.remembered_pops import FIELD as POPS_FIELD
@@ -144,6 +145,15 @@ def test_snapshots_that_disagree_about_a_key_fail_the_restore(emptied, tmp_path,
     (tmp_path / "equal.rdb").write_bytes(other[:-8] + bytes(8))
     done = shoal("restore", emptied.url, tmp_path, "--json", *options)
     assert done.status == 1 and "disagree about 1 key, such as b" in str(done.document["errors"])
+
+
+def test_a_key_that_another_snapshot_lists_as_deleted_is_named(emptied, tmp_path):
+    doubts = doubt_format.format_keys("1" * 40, {key: frozenset({"2" * 40}) for key in (b"a", b"b", b"c")})
+    add_header_field(plain_snapshot_with(tmp_path, "b"), doubt_format.FIELD, doubts)
+    done = shoal("restore", emptied.url, tmp_path, "--json")
+    (warning,) = done.document["warnings"]
+    assert warning.startswith("a was deleted during a migration")
+    assert (done.status, contents(emptied)) == (0, DATA)
 
 
 def test_the_base_of_an_aof_does_not_pass_for_all_of_it(emptied, tmp_path):

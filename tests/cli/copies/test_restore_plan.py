@@ -44,3 +44,8 @@ def test_a_paused_source_supersedes_its_targets_partial_copy():
 
 def test_two_paused_owners_do_not_supersede_each_other():
     assert takes((Stage.LEAVING, True), (Stage.LEAVING, True)) == [0, 1]
+
+
+def test_the_owner_wins_over_the_stray_keys_of_a_cancelled_move():
+    assert takes((None, False), (None, True)) == [1, 0]
+    assert takes((None, True), (None, False), last_wins=True) == [1, 0]

@@ -1,0 +1,27 @@
+"""How snapshots and the AOF list the keys in doubt. See `node/server/cluster/doubt_log.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+FIELD = b"shoal-in-doubt"
+"""The auxiliary RDB field. It has the text of `format_keys`."""
+
+Doubts = Mapping[bytes, frozenset[str]]
+"""For each key, the IDs of the shards that may have an old copy of it."""
+
+
+def format_keys(author: str, doubts: Doubts) -> bytes:
+    """Join a node ID and the keys with commas. A key is in hexadecimal, and colons append its shards."""
+    entries = [":".join([key.hex(), *sorted(shards)]) for key, shards in doubts.items()]
+    return ",".join([author, *entries]).encode()
+
+
+def parse_keys(text: bytes) -> tuple[str, Doubts]:
+    """The reverse of `format_keys`. Raises ValueError if the text is malformed."""
+    author, *entries = text.decode("ascii").split(",")
+    doubts = {}
+    for entry in entries:
+        key, *shards = entry.split(":")
+        doubts[bytes.fromhex(key)] = frozenset(shards)
+    return author, doubts
