@@ -43,7 +43,7 @@ help_command("XGROUP", since="5.0.0")
     history=(("7.0.0", "Accepts `ENTRIESREAD`."),),
 )
 def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
-    options = _parse_options(args, "CREATE")
+    options = _parse_options(call, args, "CREATE")
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.make_stream:
         raise CommandError(NO_KEY, is_conflict=True)
@@ -80,7 +80,7 @@ def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: by
     history=(("7.0.0", "Accepts `ENTRIESREAD`."),),
 )
 def xgroup_setid(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
-    options = _parse_options(args, "SETID")
+    options = _parse_options(call, args, "SETID")
     stream = _existing_stream(call, key)
     group = _existing_group(stream, key, name)
     group.last_id = stream.last_id if last_id == b"$" else parse_id(last_id)
@@ -176,7 +176,7 @@ def _propagate_result(call: Call, group: ConsumerGroup, *subcommand: bytes) -> N
     call.propagate(b"XGROUP", *subcommand, b"ENTRIESREAD", b"%d" % entries_read)
 
 
-def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:
+def _parse_options(call: Call, args: tuple[bytes, ...], subcommand: str) -> _Options:
     options = _Options()
     options.has_repeats = len({arg.upper() for arg in args}) < len(args)
     rest = iter(args)
@@ -186,9 +186,9 @@ def _parse_options(args: tuple[bytes, ...], subcommand: str) -> _Options:
             options.make_stream = True
         elif name == b"ENTRIESREAD" and (count := next(rest, None)) is not None:
             read = require_integer(count)
-            if read < -1:
+            if read < -1 and not call.is_replaying:  # Redis 7.0 propagates a counter that has overflowed
                 raise CommandError("ERR value for ENTRIESREAD must be positive or -1")
-            options.entries_read = None if read == -1 else read
+            options.entries_read = None if read < 0 else read
         else:
             raise CommandError(
                 f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try XGROUP HELP."

@@ -80,11 +80,14 @@ def _value_of(connection: Connection, key: bytes, kind: bytes) -> object:
 def _stream_parts(connection: Connection, key: bytes) -> Iterator[tuple[tuple[bytes, ...], object]]:
     """Yield the counters, groups, consumers and pending entries, without their times."""
     (info,) = map(pairs, pipeline(connection, [("XINFO", "STREAM", key, "FULL", "COUNT", 0)]))
-    for name in (b"last-generated-id", b"max-deleted-entry-id", b"entries-added", b"iids-tracked"):
-        yield (name,), info.get(name, 0)
+    for name in (b"last-generated-id", b"max-deleted-entry-id", b"entries-added"):
+        yield (name,), info[name]
+    if info.get(b"idmp-duration", 0) > 3600:  # otherwise they may expire between two reads
+        yield (b"iids-tracked",), info[b"iids-tracked"]
     for group in map(pairs, info[b"groups"]):
-        for name in (b"last-delivered-id", b"entries-read"):
-            yield (group[b"name"], name), group[name]
+        yield (group[b"name"], b"last-delivered-id"), group[b"last-delivered-id"]
+        if 0 <= (group[b"entries-read"] or 0) < 1 << 63:  # otherwise it has overflowed
+            yield (group[b"name"], b"entries-read"), group[b"entries-read"]
         for entry_id, owner, _, deliveries in group[b"pending"]:
             yield (group[b"name"], b"pending", entry_id), (owner, deliveries)
         for consumer in map(pairs, group[b"consumers"]):

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.differential.grammar import Command
 from tests.peers import needs
 from tests.processes.compatibility.datasets import dataset_of, send
 from tests.processes.compatibility.servers import PROGRAMS, REAL
@@ -83,10 +84,17 @@ def servers(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Servers]
         yield Servers(*nodes)
 
 
+def without_known_differences(primary: Node, batch: list[Command]) -> list[Command]:
+    """Redis 8.8 lowers an ENTRIESREAD that is too high, but propagates it as typed, like older servers."""
+    if primary.command != PROGRAMS["redis 8.8"]:
+        return batch
+    return [command for command in batch if b"ENTRIESREAD" not in map(bytes.upper, command)]
+
+
 @pytest.mark.parametrize("seed", range(REPLAY_SEEDS))
 def test_generated_writes_arrive_by_replication_and_in_files(servers: Servers, seed: int) -> None:
     for database, batch in enumerate(batches(seed)):
-        send(servers.primary, batch)
+        send(servers.primary, without_known_differences(servers.primary, batch))
         servers.compare_replicas("on the replica", database)
     servers.compare_replicas("on the replica")
     assert servers.primary.info("stats")["sync_full"] == "2"

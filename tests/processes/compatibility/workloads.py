@@ -80,7 +80,7 @@ WORKLOADS: list[tuple[list[Command], list[Part]]] = [
     ([], POLYGONS),
     (GROUPS, STREAMS),
     (GROUPS, [*newer_streams.TRAFFIC, *stream_retries.RELEASES]),
-    ([], stream_retries.PRODUCERS),
+    (commands("XADD a 1 f v", "XCFGSET a IDMP-DURATION 9000"), stream_retries.PRODUCERS),
     ([], VECTOR_SETS),
 ]
 """The first commands and the grammar of each batch. Those that can flush other databases come early."""

@@ -38,6 +38,7 @@ CONFLICTS = [
 HARMLESS = [
     "CLUSTER SETSLOT 1 STABLE",
     "CLUSTER FAILOVER FORCE",
+    f"XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {-(1 << 63)}; DEL s",
     "TS.MADD missing 1 1",
     """EVAL "redis.call('INCR', 'text')" 0""",
     """EVAL "error('its own')" 0""",
