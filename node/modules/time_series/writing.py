@@ -159,7 +159,7 @@ def _add(
     if series is None:
         series, words = create_for_sample(call, key, Options("ts.add", words)), ()
     elif type(series) is not Series:
-        raise CommandError(_NOT_A_SERIES)
+        raise CommandError(_NOT_A_SERIES, is_conflict=True)
     at = _position_after(b"ON_DUPLICATE", words)
     policy = parse_policy(words[at:]) if at else series.policy
     if policy is None:
@@ -212,7 +212,16 @@ def add_many(call: Call, *words: bytes) -> Reply:
         runs.finish()
     if stored and call.keyspace.is_propagating:
         _propagate_samples(call, stored, is_one_by_one)
+    if call.is_replaying:
+        _require_all_stored(replies)
     return replies
+
+
+def _require_all_stored(replies: list[Reply]) -> None:
+    """Raise the first error. Redis also propagates only stored samples, so a refused one is a lost write."""
+    for reply in replies:
+        if isinstance(reply, CommandError):
+            raise CommandError(reply.text, is_conflict=True)
 
 
 def _are_ordinary_appends(found: dict[bytes, Series], words: Sequence[bytes], now_ms: int) -> bool:

@@ -51,7 +51,7 @@ class ReplayCursor:
     def run(self, argv: Arguments, end: int) -> list[CommandError]:
         """Run or queue the command that ends at offset `end`, and return its errors.
 
-        The items that a command such as TS.MADD refuses do not count. Redis propagates them with the others.
+        The items that a command such as BF.MADD refuses do not count. Redis propagates them with the others.
         """
         was_in_transaction = self.in_transaction
         reply = self._replay.apply(self.session, argv)

@@ -34,12 +34,14 @@ CONFLICTS = [
     "XGROUP CREATE missing group 0",
     "FUNCTION DELETE missing",
     "JSON.SET missing $.a 1",
+    "TS.ADD text 1 1",
+    "TS.MADD missing 1 1",
 ]
 HARMLESS = [
     "CLUSTER SETSLOT 1 STABLE",
     "CLUSTER FAILOVER FORCE",
     f"XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {-(1 << 63)}; DEL s",
-    "TS.MADD missing 1 1",
+    "BF.INSERT full CAPACITY 1 NONSCALING ITEMS a b c; DEL full",
     """EVAL "redis.call('INCR', 'text')" 0""",
     """EVAL "error('its own')" 0""",
 ]
