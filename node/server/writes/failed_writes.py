@@ -63,7 +63,25 @@ class PlugInCalls:
                 entry.handler = partial(self._call_handler, entry.handler)
 
     def _call_handler(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
+        if self._keyspace.is_replaying:
+            return self._replay(handler, session, *arguments)
         return self.call(session, handler, session, *arguments)
+
+    def _replay(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
+        """Call a handler for a primary or an AOF. It may write and then give an error, as a quota does.
+
+        If it returns the error, it has run to its end. If it raises it, an AOF must still load, because
+        releases before 0.2 recorded such a command as it was typed.
+        """
+        changes = self._keyspace.changes
+        try:
+            reply = self.call(session, handler, session, *arguments)
+        except CommandError as error:
+            if self._keyspace.changes == changes:
+                raise
+            raise CommandError(error.text, is_conflict=True) from None
+        has_written = self._keyspace.changes != changes
+        return None if has_written and isinstance(reply, CommandError) else reply
 
     def call(self, session: Session, work: Callable[..., T], *arguments: object) -> T:
         """Return or raise what `work` does."""

@@ -41,6 +41,13 @@ def primary_only(call, key):
     return OK
 
 
+@command("OVERQUOTA", arity=2, **WRITES)
+def over_quota(call, key):
+    call.db.set(key, b"counted")
+    call.db.changed(key, "set")
+    return CommandError("ERR over the quota")
+
+
 @command("HALFFLUSH", arity=2, **WRITES)
 def half_flush(call, key):
     call.db.flush()

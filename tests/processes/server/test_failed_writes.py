@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from shoal.node.resp.writer import encode_command
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import HOST, Node, running_node, wait_for_replica, wait_until
 
@@ -211,3 +212,16 @@ def test_a_replica_on_which_a_plug_in_fails_syncs_again(tmp_path):
         primary.ask("PRIMARYONLY", "key")
         wait_until(lambda: replica.info()["db0"].startswith("keys=4"), "the replica has the key")
         assert primary.info("stats")["sync_full"] == "2"
+
+
+def test_a_plug_ins_error_after_its_write_stops_no_replica_and_no_start(tmp_path):
+    with primary_and_replica(tmp_path) as (primary, _):
+        assert "over the quota" in str(run(primary, [("OVERQUOTA", "key")]))
+        wait_for_replica(primary.port)
+        assert primary.info("stats")["sync_full"] == "1"
+        primary.kill()
+        (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
+        with increment.open("ab") as file:
+            file.write(encode_command((b"HALF", b"hash", b"refusal")))  # as 0.1 recorded it
+        primary.start()
+        assert primary.ask("EXISTS", "key", "hash:new") == 2
