@@ -17,7 +17,7 @@ from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import EVERYWHERE
-from shoal.node.server.writes.replay_failures import Cause, cause_of
+from shoal.node.server.writes.replay_failures import is_unsupported_in_script
 
 
 class CompiledScripts(Protocol):
@@ -123,7 +123,7 @@ class ScriptCalls:
         return reply
 
     def _note_replay_error(self, entry: CommandEntry | None, error: CommandError) -> None:
-        if self.unapplied is None and cause_of(entry, error) is Cause.UNSUPPORTED:
+        if self.unapplied is None and is_unsupported_in_script(entry, error):
             self.unapplied = error
 
     def _unknown_command(self, argv: Sequence[bytes]) -> str:

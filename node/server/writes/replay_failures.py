@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
+from shoal.node.commands.options import NO_SUCH_DATABASE
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.command_table import CommandTable
@@ -64,6 +65,19 @@ def cause_of(entry: CommandEntry | None, error: CommandError) -> Cause:
     if error.is_conflict or error.code in _CONFLICT_CODES:
         return Cause.CONFLICT
     return Cause.UNSUPPORTED
+
+
+def is_unsupported_in_script(entry: CommandEntry | None, error: CommandError) -> bool:
+    """Whether a replayed script's call has failed for a reason that its writer may not have had.
+
+    Only Redis before 7.0 propagates scripts, and it includes their faulty calls. Shoal has all options of
+    that version's core commands. So those can differ only in a payload or in the number of databases.
+    """
+    if cause_of(entry, error) is not Cause.UNSUPPORTED:
+        return False
+    if entry is None or entry.spec.group == "module" or entry.spec.plug_in is not None:
+        return True
+    return entry.spec.name.startswith("RESTORE") or str(error) == NO_SUCH_DATABASE
 
 
 def _affects_data(entry: CommandEntry) -> bool:

@@ -23,7 +23,9 @@ UNSUPPORTED = {
     "SELECT 99": "select",
     "MOVE text 99": "move",
     f"EVALSHA {'0' * 40} 0": "evalsha",
-    """EVAL "redis.pcall('SET', 'key', 'value', 'FUTURE')" 0""": "set",
+    """EVAL "redis.pcall('JSON.SET', 'key', '$', 1, 'FUTURE')" 0""": "json.set",
+    """EVAL "redis.pcall('RESTORE', 'key', 0, 'unreadable-payload')" 0""": "restore",
+    """EVAL "redis.pcall('SELECT', 99)" 0""": "select",
 }
 """Commands, and the name that the error gives."""
 CONFLICTS = [
@@ -43,6 +45,8 @@ HARMLESS = [
     f"XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD {-(1 << 63)}; DEL s",
     "BF.INSERT full CAPACITY 1 NONSCALING ITEMS a b c; DEL full",
     """EVAL "redis.call('INCR', 'text')" 0""",
+    """EVAL "redis.call('INCR', 'hits') redis.call('EXPIRE', 'hits', 0.5)" 0""",
+    """EVAL "redis.call('INCR', 'hits') redis.pcall('DEL', unpack(KEYS))" 0""",
     """EVAL "error('its own')" 0""",
 ]
 FIRST = "SET text before"
