@@ -139,6 +139,25 @@ def test_a_promoted_replica_discards_an_unfinished_import(
         wait_until(lambda: not stored_keys(shards.ours), "the keys are deleted")
 
 
+def test_a_replica_does_not_repeat_the_takeover_that_valkey_propagates(tmp_path: Path) -> None:
+    with (
+        two_shards(tmp_path, VALKEY) as shards,
+        mixed_cluster.started(tmp_path / "successor", [PROGRAMS[VALKEY]], *OPTIONS) as (successor,),
+    ):
+        target, ours = shards.target, shards.ours
+        mixed_cluster.introduce([shards.source, target, ours, successor])
+        ours.ask("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+        for replica in (ours, successor):
+            replicate(replica, target)
+        shards.start_endless_import()
+        for replica in (ours, successor):
+            catch_up(replica, target)
+        target.kill()
+        successor.ask("CLUSTER", "FAILOVER", "TAKEOVER")
+        wait_until(lambda: not stored_keys(ours), "the keys are deleted")
+        assert role(ours) == "slave"
+
+
 def test_a_promoted_replica_trims_what_redis_has_exported(tmp_path: Path) -> None:
     with two_shards(tmp_path, REDIS) as shards:
         source, ours = shards.source, shards.ours

@@ -57,6 +57,8 @@ def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
     mode = modes.get(tuple(option.lower() for option in options))
     if mode is None:
         raise CommandError("ERR syntax error")
+    if successor is None and session.is_replay:
+        return OK  # Valkey 9 propagates its own takeover if that has deleted the keys of an import
     if successor is None:
         return cluster.request(Failover(mode))
     # The primary is shutting down (see handover.py). An error reply would be reported as lost data.
