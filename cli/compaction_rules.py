@@ -7,7 +7,7 @@ So the missing rules are created after the keys are copied.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
@@ -81,7 +81,7 @@ class CompactionRuleCopier:
         self._created = 0
         self.failures: dict[Rule, str] = {}
 
-    async def copy(self, rules: Iterable[Rule], conflicts: set[bytes]) -> None:
+    async def copy(self, rules: Iterable[Rule], conflicts: Container[bytes]) -> None:
         """Create the rules that the target lacks.
 
         Keys in `conflicts` were not copied, so they get no rule.

@@ -36,6 +36,7 @@ from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
 from shoal.cli.transfer.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
+from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, open_conflicts
 from shoal.cli.transfer.dataset import Dataset, open_source
 from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
@@ -45,7 +46,6 @@ from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.payload_writer import PayloadWriter, Unsupported
 from shoal.cli.transfer.scan import count_matching, matching
 
-_KEYS_NAMED = 10
 _PROBE_TTL_MS = 60_000
 _RESUME = "The keys that have not arrived are still on the source. Run this again to resume."
 
@@ -55,7 +55,7 @@ class Outcome:
     """What became of the keys."""
 
     counts: ArrivalCounts
-    conflicts: list[bytes]
+    conflicts: ConflictSummary
     why_kept: str
     """Why the source keeps keys that were to be moved, and have not changed."""
     unsupported: Unsupported = field(default_factory=Unsupported)
@@ -129,7 +129,7 @@ async def run_import(
         if sizes:
             printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
         print_result(printer, result)
-    conflicts = [text_of(key) for key in outcome.conflicts]
+    conflicts = outcome.conflicts.names
     fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **counts.fields()}
     printer.document(
         {"imported_keys": counts.held, "conflicts": conflicts, **fields, **outcome.unsupported.fields()}
@@ -193,7 +193,7 @@ def _report_problems(job: Job, outcome: Outcome, left: int) -> int:
     if outcome.why_kept:
         printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
         return 0
-    written = max(left - len(outcome.conflicts) - outcome.unsupported.total, 0)
+    written = max(left - outcome.conflicts.total - outcome.unsupported.total, 0)
     if written:
         printer.warning(
             f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
@@ -264,13 +264,19 @@ async def _import_keys(job: Job) -> Outcome:
             await _refuse_shared_keyspace(source, target, each)
     folder = _journal_folder(printer)
     payloads = PayloadWriter(source, target)
-    with open_arrivals(target) as arrivals, ExitStack() as journals:
+    with open_arrivals(target) as arrivals, open_conflicts(target) as conflicts, ExitStack() as journals:
         importers = []
         for each in job.transfers:
             import_id, path = await _find_journal(job, each, folder)
             journal = journals.enter_context(open_journal(path))
             copier = KeyCopier(
-                payloads, journal, printer, import_id=import_id, replace=replace, moves=not job.copy
+                payloads,
+                journal,
+                conflicts,
+                printer,
+                import_id=import_id,
+                replace=replace,
+                moves=not job.copy,
             )
             importers.append(Importer(each, source, target, journal, copier, arrivals))
             _announce(each, printer)
@@ -278,8 +284,8 @@ async def _import_keys(job: Job) -> Outcome:
                 printer.line(f"Resuming the import that {path} records.")
         try:
             await arrivals.begin()
-            await _copy(job, importers)
-            outcome = await _finish(importers, arrivals, printer, copy=job.copy)
+            await _copy(job, importers, conflicts)
+            outcome = await _finish(importers, arrivals, conflicts, printer, copy=job.copy)
         except CliError as problem:
             raise CliError(str(problem), [*problem.details, _RESUME]) from problem
     outcome.unsupported = payloads.unsupported
@@ -298,8 +304,12 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
         copy = True
         why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
     title = "Copying" if copy else "Moving"
-    with open_arrivals(job.target) as arrivals, progress_for(printer, title) as progress:
-        importer = DirectImporter(link, job.target, arrivals, job.options, copy=copy)
+    with (
+        open_arrivals(job.target) as arrivals,
+        open_conflicts(job.target) as conflicts,
+        progress_for(printer, title) as progress,
+    ):
+        importer = DirectImporter(link, job.target, arrivals, conflicts, job.options, copy=copy)
         progress.begin(0, sum(each.keys for each in job.transfers))
         try:
             await arrivals.begin()
@@ -307,9 +317,9 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
                 await job.source.select(each.source)
                 found = await read_compaction_rules(job.source, matching(job.pattern))
                 with printed_if_interrupted(() if copy else found, printer):
-                    conflicts = await importer.send(each.target, matching(job.pattern), progress)
+                    await importer.send(each.target, matching(job.pattern), progress)
                     await job.rules.copy(found, conflicts)
-            return Outcome(await arrivals.count(), importer.conflicts, why_kept)
+            return Outcome(await arrivals.count(), conflicts.summary(names_all=printer.as_json), why_kept)
         except CliError as problem:
             raise CliError(str(problem), [*problem.details, _RESUME]) from problem
 
@@ -386,7 +396,7 @@ async def _node_ids(cluster: Cluster) -> list[str]:
     return sorted(entry.id for entry in cluster.view.nodes[0].view)
 
 
-async def _copy(job: Job, importers: Sequence[Importer]) -> None:
+async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -> None:
     """Copy the keys and the compaction rules of all databases."""
     selection = matching(job.pattern)
     with progress_for(job.printer, "Copying" if job.copy else "Moving") as progress:
@@ -397,12 +407,12 @@ async def _copy(job: Job, importers: Sequence[Importer]) -> None:
         await importer.confirm(with_replicas=not job.copy)
         importer.list_arrivals()
         rules = await read_compaction_rules(job.source, selection)
-        await job.rules.copy(rules, importer.conflicts)
+        await job.rules.copy(rules, conflicts)
         importer.linked = linked_keys(rules)
 
 
 async def _finish(
-    importers: Sequence[Importer], arrivals: Arrivals, printer: Printer, *, copy: bool
+    importers: Sequence[Importer], arrivals: Arrivals, conflicts: Conflicts, printer: Printer, *, copy: bool
 ) -> Outcome:
     """Count what has arrived, and delete it from the source unless `copy` is set."""
     counts = await arrivals.count()
@@ -423,8 +433,7 @@ async def _finish(
             counts = await arrivals.count()
     for importer in importers:
         _report_orphans(importer.orphans, printer)
-    conflicts = [key for importer in importers for key in sorted(importer.conflicts)]
-    return Outcome(counts, conflicts, why_kept)
+    return Outcome(counts, conflicts.summary(names_all=printer.as_json), why_kept)
 
 
 def _report_orphans(orphans: Orphans, printer: Printer) -> None:
@@ -435,12 +444,12 @@ def _report_orphans(orphans: Orphans, printer: Printer) -> None:
         )
 
 
-def _report_conflicts(conflicts: list[bytes], kind: str, printer: Printer) -> None:
-    for key in conflicts[:_KEYS_NAMED]:
-        printer.error(f"BUSYKEY: the {kind} has {text_of(key)} with another value; it was left as it is")
-    if conflicts:
+def _report_conflicts(conflicts: ConflictSummary, kind: str, printer: Printer) -> None:
+    for name in conflicts.examples:
+        printer.error(f"BUSYKEY: the {kind} has {name} with another value; it was left as it is")
+    if conflicts.total:
         printer.error(
-            f"Left out {count(len(conflicts), 'key')} that the {kind} has with another value; "
+            f"Left out {count(conflicts.total, 'key')} that the {kind} has with another value; "
             "run again with --replace to overwrite them"
         )
 

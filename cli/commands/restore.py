@@ -35,6 +35,7 @@ from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
 from shoal.cli.transfer.arrivals import ArrivalCounts, open_arrivals, print_result
+from shoal.cli.transfer.conflicts import ConflictSummary, open_conflicts
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cli.transfer.memory_check import MemoryCheck
@@ -93,8 +94,8 @@ async def run_restore(
                 await _measure(server, loaded, part, used[part.snapshot.path], memory_check)
         memory_check.require(printer, force=force)
         target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
-        with open_arrivals(target) as arrivals:
-            keys = KeyRestorer(loaded, target, arrivals, replace=options.replace, dry_run=dry_run)
+        with open_arrivals(target) as arrivals, open_conflicts(target) as conflicts:
+            keys = KeyRestorer(loaded, target, arrivals, conflicts, replace=options.replace, dry_run=dry_run)
             restorer = Restorer(keys, printer, options, plan, dry_run=dry_run)
             await arrivals.begin()
             try:
@@ -106,9 +107,10 @@ async def run_restore(
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
+            kept = conflicts.summary(names_all=printer.as_json)
     _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
     _warn_of_revived(keys.revived, printer)
-    _summarize(restorer, counts, printer, dry_run=dry_run, replace=options.replace)
+    _summarize(restorer, counts, kept, printer, dry_run=dry_run, replace=options.replace)
     return 1 if printer.errors else 0
 
 
@@ -215,16 +217,21 @@ def _warn_of_revived(keys: set[bytes], printer: Printer) -> None:
 
 
 def _summarize(
-    restorer: Restorer, counts: ArrivalCounts, printer: Printer, *, dry_run: bool, replace: bool
+    restorer: Restorer,
+    counts: ArrivalCounts,
+    keys: ConflictSummary,
+    printer: Printer,
+    *,
+    dry_run: bool,
+    replace: bool,
 ) -> None:
-    keys = list(map(text_of, restorer.keys.conflicts))
-    libraries = sorted(restorer.conflicting_libraries)
-    for kind, names in (("key", keys), ("function library", libraries)):
-        differing = f"{count(len(names), kind)} with another value than in the backup"
-        some = ", ".join(names[:_CONFLICTS_NAMED])
-        if names and replace:  # only a dry run looks for them
+    libraries = ConflictSummary(len(restorer.conflicting_libraries), sorted(restorer.conflicting_libraries))
+    for kind, conflicts in (("key", keys), ("function library", libraries)):
+        differing = f"{count(conflicts.total, kind)} with another value than in the backup"
+        some = ", ".join(conflicts.examples)
+        if conflicts.total and replace:  # only a dry run looks for them
             printer.warning(f"Would overwrite {differing}, such as {some}")
-        elif names:
+        elif conflicts.total:
             printer.error(
                 f"{'Would keep' if dry_run else 'Kept'} {differing}, such as {some}; "
                 "run again with --replace to overwrite them"
@@ -232,11 +239,11 @@ def _summarize(
     restorer.keys.unsupported.report(printer)
     restorer.rules.report(printer)
     counts.report(printer)
-    total = counts.held + (len(keys) if replace else 0)
+    total = counts.held + (keys.total if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"
     print_result(printer, f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
     fields = counts.fields() | restorer.keys.unsupported.fields()
-    printer.document({"restored_keys": total, "conflicts": keys, "dry_run": dry_run, **fields})
+    printer.document({"restored_keys": total, "conflicts": keys.names, "dry_run": dry_run, **fields})
 
 
 async def _check_file(
@@ -345,7 +352,7 @@ class Restorer:
         """Recreate the compaction rules that span two slots. The DUMP payloads carry all others."""
         rules = await read_compaction_rules(self.keys.source)
         split = [rule for rule in rules if key_slot(rule.source) != key_slot(rule.destination)]
-        await self.rules.copy(split, set(self.keys.conflicts))
+        await self.rules.copy(split, self.keys.conflicts)
 
     async def _copy_libraries(self, source: Client) -> None:
         replace = self._options.replace

@@ -9,6 +9,7 @@
 - key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
 - importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.
 - journal.py, fingerprints.py: what an import has copied.
+- conflicts.py, scratch.py: the keys that it has left out, on disk.
 - direct_import.py: an import with MIGRATE, for users with few permissions.
 - memory_check.py, arrivals.py: whether the keys will fit, and which ones arrived.
 

@@ -24,6 +24,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.transfer.arrivals import Arrivals
+from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import NodeScan, by_owner
 from shoal.support.error_texts import KnownError
@@ -71,10 +72,17 @@ async def may_evict(cluster: Cluster) -> bool:
 
 
 class DirectImporter:
-    """Tells the source to send its keys. `conflicts` lists those with another value on the target."""
+    """Tells the source to send its keys. `conflicts` gets those with another value on the target."""
 
     def __init__(
-        self, source: Client, target: Router, arrivals: Arrivals, options: MigrateOptions, *, copy: bool
+        self,
+        source: Client,
+        target: Router,
+        arrivals: Arrivals,
+        conflicts: Conflicts,
+        options: MigrateOptions,
+        *,
+        copy: bool,
     ) -> None:
         self._source = source
         self._target = target
@@ -85,22 +93,19 @@ class DirectImporter:
         self._batch = BatchSize(options.batch_keys)
         self._reached: set[Address] = set()
         self._database = 0
-        self.conflicts: list[bytes] = []
+        self._conflicts = conflicts
 
-    async def send(self, database: int, selection: Command, progress: ProgressDisplay) -> set[bytes]:
-        """Send the source's selected database into `database`, and return its conflicts."""
+    async def send(self, database: int, selection: Command, progress: ProgressDisplay) -> None:
+        """Send the source's selected database into `database`."""
         self._database = database
         await self._target.select(database)
         owners = self._cluster.key_owners()
-        conflicts: set[bytes] = set()
         async for keys in NodeScan(self._source, selection):
             if not self._copy and await may_evict(self._cluster):
                 raise CliError("the target has become a cache that evicts, so the import has stopped")
             for owner, names in by_owner(keys, owners).items():
-                conflicts |= await self._send_to(owner, names)
+                self._conflicts.add(await self._send_to(owner, names))
                 progress.keys(len(names))
-        self.conflicts += sorted(conflicts)
-        return conflicts
 
     async def _send_to(self, owner: str, keys: Sequence[bytes]) -> set[bytes]:
         """MIGRATE keys to one primary in batches, and return those that have another value there."""

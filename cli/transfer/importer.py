@@ -60,7 +60,6 @@ class Importer:
         self._target = target
         self._copier = copier
         self._arrivals = arrivals
-        self.conflicts = copier.conflicts
         self.orphans = copier.orphans
         self.linked: list[list[bytes]] = []
         """Groups of time series that compaction rules link. Deleting one key changes the others."""

@@ -26,6 +26,7 @@ from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.comparison import Comparison, Kind
+from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.dataset import Batch, Value
 from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, payload_digest
 from shoal.cli.transfer.journal import Entry, Journal
@@ -71,6 +72,7 @@ class KeyCopier:
         self,
         payloads: PayloadWriter,
         journal: Journal,
+        conflicts: Conflicts,
         printer: Printer,
         *,
         import_id: str,
@@ -86,12 +88,12 @@ class KeyCopier:
         self._moves = moves
         self._writer = KeyWriter(payloads, journal)
         self._comparison = Comparison(self._source, self._target)
-        self.conflicts: set[bytes] = set()
+        self._conflicts = conflicts
         self.orphans = Orphans()
 
     async def send(self, batch: Batch) -> Batch:
         """Create the keys that the target lacks, and return the others."""
-        undecided = batch.without(self.conflicts.intersection(batch.payloads))
+        undecided = batch.without(self._conflicts.among(batch.payloads))
         return await with_grace_period(GRACE_SECONDS, partial(self._create, undecided))
 
     async def resolve(self, batch: Batch) -> None:
@@ -220,12 +222,12 @@ class KeyCopier:
     async def _update(self, value: Value, entry: Entry | None) -> None:
         """Update our earlier copy, or else record a conflict."""
         if entry is None or not await self._writer.update(value, entry):
-            self.conflicts.add(value.key)
+            self._conflicts.add([value.key])
             self._journal.remove([value.key])
 
     async def send_large(self, key: bytes) -> None:
         """Copy a key in chunks if possible, and otherwise with DUMP."""
-        if key in self.conflicts:
+        if key in self._conflicts:
             return
         # A resumed import uses the same name, and so removes what the interrupted one has left.
         suffix = sha256(self._import_id.encode() + key).hexdigest()[:16]

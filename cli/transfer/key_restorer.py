@@ -9,6 +9,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.topology.discovery import expect_integer
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.comparison import Comparison, Kind
+from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.dataset import Batch, Dataset
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.pipeline import run_pipeline
@@ -22,7 +23,14 @@ class KeyRestorer:
     """Copies keys from the server that holds a snapshot. They do not change, so it needs no journal."""
 
     def __init__(
-        self, source: Dataset, target: Dataset, arrivals: Arrivals, *, replace: bool, dry_run: bool
+        self,
+        source: Dataset,
+        target: Dataset,
+        arrivals: Arrivals,
+        conflicts: Conflicts,
+        *,
+        replace: bool,
+        dry_run: bool,
     ) -> None:
         self.source = source
         self.target = target
@@ -38,7 +46,7 @@ class KeyRestorer:
         self._receivers: dict[int, set[str]] = {}
         """For each database, the incarnations that have confirmed writes."""
         self.restored = 0
-        self.conflicts: list[bytes] = []
+        self.conflicts = conflicts
         self.disputed: list[bytes] = []
         """The keys that have different values in two snapshots."""
         self.revived: set[bytes] = set()
@@ -76,7 +84,7 @@ class KeyRestorer:
         repeated = batch.only(self._repeated(batch))
         existing = batch.without(repeated.keys)
         differing = await self._find_differing(existing)
-        self.conflicts += differing
+        self.conflicts.add(differing)
         self._record(existing.without(differing))
         if not self._dry_run:  # otherwise the target lacks the earlier value to compare with
             self.disputed += await self._find_differing(repeated)

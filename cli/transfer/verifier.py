@@ -10,19 +10,18 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import trio
 
-from shoal.cli.errors import CliError
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Command
 from shoal.cli.transfer.comparison import Comparison, Difference, Kind
 from shoal.cli.transfer.dataset import Batch, Dataset
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
+from shoal.cli.transfer.scratch import open_scratch_database
 
 _RECHECK_PAUSES_SECONDS = (0.5, 0.5, 1.0, 2.0)
 _KEYS_LISTED = 1000
@@ -80,22 +79,12 @@ def _state_of(difference: Difference) -> int:
     return hash((difference.kind, difference.state))
 
 
-@contextmanager
-def _open_suspects() -> Iterator[_Suspects]:
-    try:
-        with closing(sqlite3.connect("")) as database:
-            yield _Suspects(database)
-    except sqlite3.DatabaseError as problem:
-        raise CliError(
-            f"cannot use a temporary file: {problem}; set TMPDIR to a folder with room"
-        ) from problem
-
-
 async def verify(
     a: Dataset, b: Dataset, selection: Command, findings: Findings, progress: ProgressDisplay
 ) -> None:
     """Compare the selected databases, and add the result to `findings`. `selection` has options for SCAN."""
-    with _open_suspects() as suspects:
+    with open_scratch_database() as scratch:
+        suspects = _Suspects(scratch)
         verifier = _Verifier(a, b, suspects, findings)
         async with scan(a, selection) as key_lists:
             await run_pipeline(a, key_lists, verifier, progress)

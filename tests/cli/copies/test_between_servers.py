@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import tracemalloc
 from contextlib import ExitStack
 from itertools import permutations
 
 import pytest
 
-from shoal.cli.transfer import clock, dataset, large_values, verifier
+from shoal.cli.transfer import clock, dataset, large_values, scan, verifier
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.importer import Importer
 from tests.cli.conftest import shoal
@@ -238,6 +239,31 @@ def test_counters_that_change_during_a_move_are_updated(servers, monkeypatch, na
     done = shoal("import", target.address, "--from", source.address, "--json")
     assert done.document["conflicts"] == source.ask("KEYS", "*") == ["both"]
     assert target.ask("MGET", *numbers) == [str(number + 1) for number in numbers]
+
+
+def test_the_names_of_conflicts_are_not_kept_in_memory(servers, monkeypatch):
+    source, target = servers["redis"], servers["valkey"]
+    monkeypatch.setattr(scan, "_SCAN_COUNT", 20)
+    fill = "for n = 1, 400 do redis.call('SET', n .. string.rep('x', 50000), ARGV[1]) end"
+    for node in (source, target):
+        node.ask("EVAL", fill, 0, node.port)
+    assert len(copy(source, target, "--json").document["conflicts"]) == 400
+    tracemalloc.start()
+    try:
+        done = copy(source, target, "--pipeline", "10")
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert "Left out 400 keys" in done.lines[-2]
+    assert peak < 400 * 50000
+
+
+def test_a_conflict_does_not_hold_back_its_name_in_another_database(servers):
+    source, target = servers["redis"], servers["shoal"]
+    write(source, {"key": "SET @ 1; COPY @ @ DB 1"})
+    target.ask("SET", "key", 2)
+    report = copy(source, target, "--json").document
+    assert (report["conflicts"], report["imported_keys"]) == (["key"], 1)
 
 
 def test_a_key_keeps_its_ttl_if_the_clocks_differ(servers, monkeypatch):
