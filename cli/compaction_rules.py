@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Container, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
-from shoal.cli.errors import ReplyError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
@@ -22,6 +22,10 @@ from shoal.cli.transfer.scan import scan
 from shoal.cluster.slots import key_slot
 
 _NAMED = 10
+
+
+class UnreadableRulesError(CliError):
+    """The source may have compaction rules, but refuses to list them."""
 
 
 class Rule(NamedTuple):
@@ -39,17 +43,27 @@ class Rule(NamedTuple):
 
 
 async def read_compaction_rules(source: Router, selection: Command = ()) -> list[Rule]:
-    """Return the rules of the selected database. `selection` has options for SCAN."""
+    """Return the rules of the selected database. `selection` has options for SCAN.
+
+    Raises UnreadableRulesError.
+    """
     known = await source.on_primaries(lambda node: node.call_many([("COMMAND", "INFO", "TS.INFO")]))
     if all(replies == [[None]] for replies in known.values()):
         return []
     rules: list[Rule] = []
-    with suppress(ReplyError):  # the server has no such type
+    try:
         async with scan(source, (*selection, "TYPE", "TSDB-TYPE")) as key_lists:
             async for keys in key_lists:
                 (infos,) = await source.call_each(keys, b"TS.INFO")
                 for key, info in infos.items():
+                    if isinstance(info, ReplyError) and info.code == "NOPERM":
+                        raise info
                     rules += _rules_in(key, info)
+    except ReplyError as error:
+        if error.code != "ERR":  # which means that SCAN knows no such type or option
+            raise UnreadableRulesError(
+                f"cannot read the compaction rules of {source.cluster.seed}: {error}"
+            ) from error
     return rules
 
 

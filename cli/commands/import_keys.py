@@ -13,6 +13,8 @@ from tempfile import TemporaryFile
 
 from shoal.cli.compaction_rules import (
     CompactionRuleCopier,
+    Rule,
+    UnreadableRulesError,
     linked_keys,
     printed_if_interrupted,
     read_compaction_rules,
@@ -98,6 +100,8 @@ async def run_import(
         info = await _read_info(_any_primary(reader))
         await _refuse_same_process(cluster, info)
         _require_writable(cluster, printer)
+        if info.get("master_link_status") == "down":
+            printer.warning(f"{source} is a replica out of sync, so its keys may be outdated or incomplete.")
         indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         await cluster.require_database(wanted[0].target)
@@ -315,7 +319,7 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
             await arrivals.begin()
             for each in job.transfers:
                 await job.source.select(each.source)
-                found = await read_compaction_rules(job.source, matching(job.pattern))
+                found = await _read_rules(job)
                 with printed_if_interrupted(() if copy else found, printer):
                     await importer.send(each.target, matching(job.pattern), progress)
                     await job.rules.copy(found, conflicts)
@@ -406,9 +410,20 @@ async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -
     for importer in importers:
         await importer.confirm(with_replicas=not job.copy)
         importer.list_arrivals()
-        rules = await read_compaction_rules(job.source, selection)
+        rules = await _read_rules(job)
         await job.rules.copy(rules, conflicts)
         importer.linked = linked_keys(rules)
+
+
+async def _read_rules(job: Job) -> list[Rule]:
+    """Read the source's compaction rules. Only a copy goes on without them: a move would destroy them."""
+    try:
+        return await read_compaction_rules(job.source, matching(job.pattern))
+    except UnreadableRulesError as problem:
+        if not job.copy:
+            raise
+        job.printer.warning(f"The time series may lack their rules: {problem}")
+        return []
 
 
 async def _finish(

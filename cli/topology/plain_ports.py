@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import MAX_PORT, Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
@@ -16,7 +16,10 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
     Raises CliError if it is closed.
     """
     directive = PLAIN_PORT if credentials.tls is None else PLAIN_TLS_PORT
-    match await node.call("CONFIG", "GET", directive):
+    (reply,) = await node.call_many([("CONFIG", "GET", directive)])
+    match reply:
+        case ReplyError():
+            raise ReplyError(f"{reply} (asking {node.address} for its plain port, for a database above 0)")
         case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
             return Address(node.address.host, int(port))
     raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")

@@ -24,6 +24,7 @@ from shoal.cli.transfer.clock import Clock
 from shoal.cli.transfer.fingerprints import Fingerprint, payload_digest
 from shoal.cli.transfer.large_values import read_digest
 from shoal.cli.transfer.router import Router
+from shoal.support.error_texts import KnownError
 
 _BATCH_BYTES = 1 << 20
 """The memory that the keys of one batch take on the server, unless it has only one."""
@@ -212,10 +213,16 @@ async def open_source(address: Address, credentials: Credentials) -> AsyncIterat
     """
     address = await client_port_address(address, credentials)
     async with connected(address, credentials) as link:
-        if parse_info(expect_text(await link.call("INFO"))).get("cluster_enabled") != "1":
+        (info,) = await link.call_many([("INFO",)])
+        if isinstance(info, ReplyError):
+            raise ReplyError(f"{info} (on {address})")
+        if parse_info(expect_text(info)).get("cluster_enabled") != "1":
             yield SingleConnection(link)
             return
     async with open_cluster(address, credentials) as cluster:
+        for lost in cluster.view.lost_primaries:
+            if KnownError.LOGIN_REFUSED.matches(lost.reason):  # waiting for a failover would not help
+                raise CliError(f"the primary {lost} refuses this tool: {lost.reason}")
         yield cluster
 
 

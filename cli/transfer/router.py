@@ -95,7 +95,8 @@ class Router:
     async def _load(self) -> None:
         view = await self.cluster.load()
         if view.claimed_bits != ALL_SLOTS:
-            raise UnavailableError("some slots have no primary that answers")
+            reasons = "".join(f"; {lost.symptom}" for lost in view.lost_primaries)
+            raise UnavailableError(f"some slots have no primary that answers{reasons}")
         await self.cluster.select(0 if self.is_sharded else self.database)
         claims = self.cluster.key_owners()
         self._owners = [claims[slot][0] for slot in range(SLOT_COUNT)]

@@ -55,11 +55,14 @@ class NodeScan:
             case [bytes() as cursor, list() as keys]:
                 self._cursor = cursor
                 return list({key: None for key in keys if isinstance(key, bytes)})
+            case ReplyError() as error:
+                raise ReplyError(f"{error} (scanning {self._link.address})")
             case reply:
                 raise CliError(f"{self._link.address} answers SCAN with something else: {reply!r:.100}")
 
     async def _step(self, command: Command) -> Reply:
-        return await self._link.call(*command)
+        (reply,) = await self._link.call_many([command])
+        return reply
 
 
 @dataclass(slots=True)
@@ -98,7 +101,7 @@ class _ObservedScan(NodeScan):
         before, reply, after = await self._link.call_many([_NODES, command, _NODES])
         for each in (before, reply, after):
             if isinstance(each, ReplyError):
-                raise each
+                return each
         for nodes in (before, after):
             self._observe(own_entry(parse_cluster_nodes(expect_text(nodes))))
         return reply

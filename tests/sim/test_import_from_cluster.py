@@ -145,6 +145,15 @@ def test_keys_to_which_no_redirect_leads_fail_the_import(scene):
     assert scene.source_keys() == KEYS
 
 
+def test_a_primary_that_cannot_be_read_is_named(scene):
+    scene.ask(scene.last, "ACL", "DELUSER", "tool")
+    with pytest.raises(CliError, match=f"^the primary {scene.last.host}:{PORT} refuses this tool"):
+        scene.run()
+    scene.last.kill()
+    with pytest.raises(CliError, match=f"no primary that answers; .*{scene.last.host}"):
+        scene.run("--timeout", 1)
+
+
 @pytest.mark.parametrize("event", ["crash", "restart", "planned failover"])
 def test_a_shard_is_scanned_again_on_its_next_primary(monkeypatch, event):
     def happen():

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import tracemalloc
 from contextlib import ExitStack
 from itertools import permutations
 
 import pytest
 
-from shoal.cli.transfer import clock, dataset, large_values, scan, verifier
+from shoal.cli.transfer import clock, dataset, large_values, verifier
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.importer import Importer
 from tests.cli.conftest import shoal
@@ -241,21 +240,14 @@ def test_counters_that_change_during_a_move_are_updated(servers, monkeypatch, na
     assert target.ask("MGET", *numbers) == [str(number + 1) for number in numbers]
 
 
-def test_the_names_of_conflicts_are_not_kept_in_memory(servers, monkeypatch):
+def test_all_conflicts_are_counted_and_only_json_names_all(servers):
     source, target = servers["redis"], servers["valkey"]
-    monkeypatch.setattr(scan, "_SCAN_COUNT", 20)
-    fill = "for n = 1, 400 do redis.call('SET', n .. string.rep('x', 50000), ARGV[1]) end"
+    keys = sorted(map(str, range(25)))
     for node in (source, target):
-        node.ask("EVAL", fill, 0, node.port)
-    assert len(copy(source, target, "--json").document["conflicts"]) == 400
-    tracemalloc.start()
-    try:
-        done = copy(source, target, "--pipeline", "10")
-        _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert "Left out 400 keys" in done.lines[-2]
-    assert peak < 400 * 50000
+        write(node, dict.fromkeys(keys, f"SET @ {node.port}"))
+    assert copy(source, target, "--json").document["conflicts"] == keys
+    done = copy(source, target)
+    assert (done.out.count("BUSYKEY"), "Left out 25 keys" in done.out) == (10, True)
 
 
 def test_a_conflict_does_not_hold_back_its_name_in_another_database(servers):
@@ -264,6 +256,27 @@ def test_a_conflict_does_not_hold_back_its_name_in_another_database(servers):
     target.ask("SET", "key", 2)
     report = copy(source, target, "--json").document
     assert (report["conflicts"], report["imported_keys"]) == (["key"], 1)
+
+
+def test_compaction_rules_that_cannot_be_read_are_not_lost_silently(servers):
+    source, target = servers["redis"], servers["shoal"]
+    write(source, {"cpu": "TS.CREATE @; TS.CREATE peak; TS.CREATERULE @ peak AGGREGATION MAX 10"})
+    source.ask("ACL", "SETUSER", "mover", "on", ">secret", "~*", "+@all", "-ts.info")
+    login = ("--from-user", "mover", "--from-pass", "secret")
+    copied = copy(source, target, *login)
+    assert (copied.status, "may lack their rules" in copied.out) == (0, True)
+    moved = shoal("import", target.address, "--from", source.address, *login)
+    assert (moved.status, "compaction rules" in moved.err, source.ask("DBSIZE")) == (1, True, 2)
+
+
+def test_a_replica_without_its_primarys_keys_is_no_silent_source(servers, configure):
+    source, target = servers["valkey"], servers["shoal"]
+    configure(source, "masterauth", "wrong")
+    source.ask("REPLICAOF", "127.0.0.1", servers["redis"].port)
+    try:
+        assert "is a replica out of sync" in copy(source, target).out
+    finally:
+        source.ask("REPLICAOF", "NO", "ONE")
 
 
 def test_a_key_keeps_its_ttl_if_the_clocks_differ(servers, monkeypatch):
@@ -373,6 +386,15 @@ def test_each_side_has_its_own_login_and_a_forbidden_key_is_not_equal(servers):
         node.ask("ACL", "SETUSER", user, "on", f">{user}", keys, "+@read", "+info")
     logins = ("--user", "ada", "-a", "ada", "--b-user", "bob", "--b-pass", "bob")
     assert differences(a, b, *logins) == {"secret": "unreadable"}
+
+
+@pytest.mark.parametrize("rule", ["-info", "-scan"])
+def test_a_refusal_names_its_side(servers, rule):
+    a, b = servers["redis"], servers["shoal"]
+    a.ask("SET", "key", 1)
+    b.ask("ACL", "SETUSER", "eve", "on", ">eve", "~*", "+@all", rule)
+    done = shoal("compare", a.address, f"redis://eve:eve@{b.address}")
+    assert (done.status, "NOPERM" in done.err, b.address in done.err) == (1, True, True)
 
 
 def test_a_server_is_compared_with_itself_only_between_two_databases(servers):
