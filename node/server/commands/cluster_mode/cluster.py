@@ -58,8 +58,6 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_whole_databases:1\r\n"
     if server.config.cluster_single_shard:
         return text + _single_shard_info(server)
-    if stamp := server.replication.history.timeline.stamp:
-        text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if server.config.cluster_whole_databases:
         text += b"cluster_databases:%d\r\n" % server.config.cluster_databases
     return text
