@@ -193,10 +193,10 @@ def report_a_loss_in_each_full_sync(patch: MonkeyPatch) -> None:
 def forget_importing_slots_in_a_failover(patch: MonkeyPatch) -> None:
     genuine = election.replace_primary
 
-    def replace_primary(context, primary):
+    def replace_primary(context, primary, **options):
         for slot in list(context.view.importing):
             context.view.mark_importing(slot, None)
-        genuine(context, primary)
+        genuine(context, primary, **options)
 
     patch.setattr(election, "replace_primary", replace_primary)
 

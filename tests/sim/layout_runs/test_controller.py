@@ -46,7 +46,7 @@ def test_a_durable_shard_with_two_replicas_replaces_its_primary():
 
 
 def test_a_replica_that_was_down_takes_over_from_a_primary_whose_address_is_taken():
-    fleet = three_shards()
+    fleet = three_shards(cluster_replica_validity_factor=0)  # or a crashed replica would wait for the primary
     primary = fleet.owner_of(0)
     replica = replica_of(fleet, primary)
     replica.kill()
