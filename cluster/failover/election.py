@@ -12,7 +12,7 @@ from shoal.cluster.durable import isolated_primary, missing_directive, terms
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import successors, voting
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import clean_stops, copy_status, replica_progress
+from shoal.cluster.health import clean_stops, copy_status, data_age, replica_progress
 from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
@@ -341,7 +341,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.needs_check = not is_forced and copy_status.needs_check(context)
     checks = MessageFlag.NONE
     if is_checked:
-        checks = clean_stops.checks_to_request(context, is_late=election.needs_check)
+        checks = clean_stops.checks_to_request(context, is_late=data_age.is_late(context))
     election.needs_final_offset = MessageFlag.LEFT_EARLY in checks
     election.votes[epoch] = clean_stops.own_vote(context, checks) | old_files.vote_of(context, primary)
     election.claim = primary.config_epoch, primary.slot_bits

@@ -60,3 +60,5 @@ def _update_link(
     context.primary_link_up = event.primary_link_up
     context.primary_link_opened_ms = event.primary_link_opened_ms
     context.primary_last_seen_ms = event.primary_last_seen_ms
+    if event.primary_last_seen_ms is not None:
+        context.startup.stream_seen_ms = event.primary_last_seen_ms

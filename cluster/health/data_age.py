@@ -257,6 +257,15 @@ def was_in_sync_lately(context: Context) -> bool:
     return seen_ms is not None and context.now_ms - seen_ms <= _limit_ms(context)
 
 
+def is_late(context: Context) -> bool:
+    """Whether this replica has followed no primary for too long, or none since its start.
+
+    As in Redis, a new primary or a new address of the old one does not make it late.
+    """
+    seen_ms = context.startup.stream_seen_ms
+    return seen_ms is None or context.now_ms - seen_ms > _limit_ms(context)
+
+
 # The voter
 
 

@@ -42,6 +42,8 @@ class Startup:
     """How this primary has started, until it first serves."""
     has_synced: bool = False
     """Whether this node has been in sync with any primary."""
+    stream_seen_ms: int | None = None
+    """When it last followed the stream of any primary."""
     sync_offset: int | None = None
     """The offset of its latest sync, until nodes.conf has a greater one."""
     was_voter: bool = False

@@ -263,6 +263,19 @@ def test_a_replica_that_has_outlived_a_primary_with_an_aof_waits(is_late):
     check_waits_for(cluster, primary, "new")
 
 
+def test_a_replica_is_not_late_just_because_it_has_not_reached_a_new_primary():
+    cluster = Cluster(1, (2, 0, 0), **EVERYSEC)
+    primary, successor, replica = cluster.shards[0]
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 2, 0)]) == ["OK", 2]
+    cut_replication(cluster, successor, replica)
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.view.myself.primary.id == successor.id, "the replica turns to it")
+    cluster.run(200)
+    primary.kill()
+    successor.kill()
+    assert first_read(cluster) == "old"
+
+
 def test_a_late_majority_elects_a_replica_that_has_all_of_its_primarys_snapshot():
     cluster, primary, _, voters = start(
         SNAPSHOTS, cluster_replica_validity_factor=1, repl_ping_replica_period=1
