@@ -156,7 +156,9 @@ def follow_next_primary(context: SlotContext) -> None:
     if leader is None:
         return
     has_left = not leader.is_in_shard_of(context.myself)
-    drain = _missed_drain(context) if has_left and not context.dataset.is_empty() else None
+    # Until the first sync in a shard, our keys are those of an earlier one, which its drain does not concern.
+    has_copy = not (context.view.awaits_copy or context.dataset.is_empty())
+    drain = _missed_drain(context) if has_left and has_copy else None
     if drain is None or context.dataset.may_discard(drain):
         own_role.become_replica(context, leader)
     else:

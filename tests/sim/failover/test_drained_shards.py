@@ -186,6 +186,23 @@ def test_a_planned_drain_causes_no_copy_and_no_warning(absent):
     assert drain.away.server.replication.lost_writes.last_report is None
 
 
+def test_a_replica_that_has_just_joined_the_drained_shard_reports_no_loss():
+    cluster = Cluster(1, (0, 1, 0), (1, 8000, 8383), appendonly=True)
+    (source,), (former, replica), (target,) = cluster.shards
+    assert cluster.ask_all(former, [("SET", tag_of(100), 1), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.ask(source, "CONFIG", "SET", "repl-diskless-sync-delay", 60)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", source.id)
+    cluster.run(500)
+    cluster.network.cut([replica.host], [target.host])  # so that it hears of the move from its primary
+    setslot = "CLUSTER", "SETSLOT", 0
+    cluster.ask(target, *setslot, "IMPORTING", source.id)
+    cluster.ask(source, *setslot, "MIGRATING", target.id)
+    cluster.ask(target, *setslot, "NODE", target.id)
+    cluster.run_until(lambda: replica.view.myself.primary.id == target.id, "the replica follows the slot")
+    assert not kept_key_counts(replica)
+    assert replica.server.replication.lost_writes.last_report is None
+
+
 # --- the drained primary leads another shard by now ----------------------------------------------------
 
 
