@@ -150,6 +150,10 @@ class Dataset(Protocol):
         """Whether this node holds something else that a full sync replaces, such as functions."""
         ...
 
+    def has_had_writes(self) -> bool:
+        """Whether the ancestry has any write. That of a node which has lost its files has none."""
+        ...
+
     def ancestry(self) -> str:
         """The replication IDs and offsets of the writes that this node has, as text."""
         ...

@@ -16,6 +16,8 @@ The rule:
 - The feigning ends when every replica has reported that it has nothing to save.
 - A primary that was empty at its clean stop has lost nothing, and knows its offset. It feigns failure only
   if a replica reports a greater one, which shows that its whole folder is old.
+- A primary whose AOF has writes has not lost its files: its keys were deleted. After a crash it restarts like
+  one with keys. An older replica would bring the deleted keys back.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
@@ -51,10 +53,13 @@ STAMPS_MS = 1200
 
 def start(context: FailoverContext) -> None:
     """At startup: protect the replicas' data if this primary has no keys."""
-    if context.startup.restart is not Restart.CLEAN:
-        feign_failure_if_empty(context)
-    elif _could_wipe_replicas(context):
+    if not _could_wipe_replicas(context):
+        return
+    was_emptied = context.settings.has_aof and context.dataset.has_had_writes()
+    if context.startup.restart is Restart.CLEAN:
         context.view.refuses_psync = True  # until the replicas have had the time to report their offsets
+    elif not was_emptied:
+        feign_failure_if_empty(context)
 
 
 def feign_failure_if_empty(context: FailoverContext) -> None:

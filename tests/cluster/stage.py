@@ -95,6 +95,9 @@ class Stage:
     def count_keys_in_slot(self, slot: int) -> int:
         return self.keys.get(slot, 0)
 
+    def has_had_writes(self) -> bool:
+        return False
+
     def ancestry(self) -> str:
         return ""
 

@@ -120,6 +120,9 @@ class KeyCounts:
         keyspace = self._keyspace
         return bool(keyspace.functions) or not all(data.is_empty() for data in keyspace.all_module_data())
 
+    def has_had_writes(self) -> bool:
+        return any(segment.has_writes for segment in self._replication.positions.segments())
+
     def ancestry(self) -> str:
         return format_segments(self._replication.positions.segments()).decode()
 

@@ -263,6 +263,22 @@ def test_a_replica_that_has_outlived_a_primary_with_an_aof_waits(is_late):
     check_waits_for(cluster, primary, "new")
 
 
+@pytest.mark.parametrize("is_rewritten", [False, True], ids=["increment", "base"])
+@pytest.mark.parametrize("has_preamble", [False, True], ids=["commands", "preamble"])
+def test_an_emptied_primary_with_an_aof_keeps_its_role_after_a_crash(is_rewritten, has_preamble):
+    cluster, primary, replica, _ = start(EVERYSEC, aof_use_rdb_preamble=has_preamble)
+    shut_down(cluster, replica)
+    cluster.ask(primary, "FLUSHALL")
+    if is_rewritten:
+        cluster.ask(primary, "BGREWRITEAOF")
+        cluster.run(500)
+    primary.kill()
+    replica.start()
+    check_waits_for(cluster, primary, None)
+    assert not len(replica.server.keyspace)
+    assert not kept_key_counts(replica)
+
+
 def test_a_replica_is_not_late_just_because_it_has_not_reached_a_new_primary():
     cluster = Cluster(1, (2, 0, 0), **EVERYSEC)
     primary, successor, replica = cluster.shards[0]

@@ -30,6 +30,9 @@ class SomeKeys:
     def count_keys_in_slot(self, slot: int) -> int:
         return 1
 
+    def has_had_writes(self) -> bool:
+        return False
+
     def ancestry(self) -> str:
         return ""
 
