@@ -157,7 +157,8 @@ def follow_next_primary(context: SlotContext) -> None:
         return
     has_left = not leader.is_in_shard_of(context.myself)
     # Until the first sync in a shard, our keys are those of an earlier one, which its drain does not concern.
-    has_copy = not (context.view.awaits_copy or context.dataset.is_empty())
+    is_foreign = context.view.awaits_copy and context.data_shard != context.myself.shard_id
+    has_copy = not (is_foreign or context.dataset.is_empty())
     drain = _missed_drain(context) if has_left and has_copy else None
     if drain is None or context.dataset.may_discard(drain):
         own_role.become_replica(context, leader)
