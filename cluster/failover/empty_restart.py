@@ -16,8 +16,9 @@ The rule:
 - The feigning ends when every replica has reported that it has nothing to save.
 - A primary that was empty at its clean stop has lost nothing, and knows its offset. It feigns failure only
   if a replica reports a greater one, which shows that its whole folder is old.
-- A primary whose AOF has writes has not lost its files: its keys were deleted. After a crash it restarts like
-  one with keys. An older replica would bring the deleted keys back.
+- A primary whose AOF has writes has not lost its files: its keys were deleted. If it crashed after all its
+  replicas had failed, it keeps its role, because they would bring the keys back. A replica that was working
+  may have writes that the AOF has lost.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
@@ -55,11 +56,16 @@ def start(context: FailoverContext) -> None:
     """At startup: protect the replicas' data if this primary has no keys."""
     if not _could_wipe_replicas(context):
         return
-    was_emptied = context.settings.has_aof and context.dataset.has_had_writes()
     if context.startup.restart is Restart.CLEAN:
         context.view.refuses_psync = True  # until the replicas have had the time to report their offsets
-    elif not was_emptied:
+    elif not _was_emptied_alone(context):
         feign_failure_if_empty(context)
+
+
+def _was_emptied_alone(context: Context) -> bool:
+    """Whether our AOF shows that the keys were deleted, and nodes.conf that all replicas had failed."""
+    has_its_files = context.settings.has_aof and context.dataset.has_had_writes()
+    return has_its_files and all(replica.fail for replica in context.myself.replicas)
 
 
 def feign_failure_if_empty(context: FailoverContext) -> None:

@@ -268,6 +268,7 @@ def test_a_replica_that_has_outlived_a_primary_with_an_aof_waits(is_late):
 def test_an_emptied_primary_with_an_aof_keeps_its_role_after_a_crash(is_rewritten, has_preamble):
     cluster, primary, replica, _ = start(EVERYSEC, aof_use_rdb_preamble=has_preamble)
     shut_down(cluster, replica)
+    cluster.run(2 * NODE_TIMEOUT_MS)
     cluster.ask(primary, "FLUSHALL")
     if is_rewritten:
         cluster.ask(primary, "BGREWRITEAOF")
@@ -277,6 +278,18 @@ def test_an_emptied_primary_with_an_aof_keeps_its_role_after_a_crash(is_rewritte
     check_waits_for(cluster, primary, None)
     assert not len(replica.server.keyspace)
     assert not kept_key_counts(replica)
+
+
+def test_a_working_replica_replaces_a_primary_whose_aof_ends_at_an_empty_moment():
+    cluster, primary, _, _ = start(EVERYSEC)
+    cluster.ask(primary, "FLUSHALL")
+    cluster.run(2200)
+    old_files = deepcopy(primary.storage.files)
+    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("WAIT", 1, 0)]) == ["OK", 1]
+    primary.kill()
+    primary.storage.files = old_files
+    primary.start()
+    assert first_read(cluster) == "new"
 
 
 def test_a_replica_is_not_late_just_because_it_has_not_reached_a_new_primary():
