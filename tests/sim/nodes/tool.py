@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from types import SimpleNamespace
 from typing import Any
@@ -20,10 +20,38 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.observe import observer, reader
 from shoal.cli.topology.names import resolve_node_options
 from tests.sim.nodes.cluster import Cluster
-from tests.sim.nodes.network import Address
+from tests.sim.nodes.network import Address, Socket
 from tests.sim.nodes.node import Node
 
 _parser = cache(build_parser)
+
+
+class ToolKilled(BaseException):
+    """The tool has ended as by SIGKILL."""
+
+
+class _Connections:
+    """The tool's sockets. Once it is killed, they are closed, so no clean-up reaches a node."""
+
+    def __init__(self, cluster: Cluster, kill_after: Callable[[bytes], bool]) -> None:
+        self._network = cluster.network
+        self._kill_after = kill_after
+        self._sockets: list[Socket] = []
+        self._is_killed = False
+
+    def open(self, address: Address) -> Socket:
+        if self._is_killed:
+            raise ToolKilled
+        self._sockets.append(self._network.connect("127.0.0.1", address))
+        return self._sockets[-1]
+
+    def send(self, socket: Socket, data: bytes) -> None:
+        socket.send(data)
+        if self._is_killed or self._kill_after(data):
+            self._is_killed = True
+            for each in self._sockets:
+                each.close()
+            raise ToolKilled
 
 
 class _Clock(trio.abc.Clock):
@@ -56,8 +84,9 @@ class _Clock(trio.abc.Clock):
 class _Stream:
     """Stands in for a `trio.SocketStream`."""
 
-    def __init__(self, cluster: Cluster, clock: _Clock, dialed: Address, reached: Address) -> None:
-        self._socket, self._input = cluster.network.connect("127.0.0.1", reached), []
+    def __init__(self, connections: _Connections, clock: _Clock, dialed: Address, reached: Address) -> None:
+        self._connections = connections
+        self._socket, self._input = connections.open(reached), []
         self._socket.on_data = self._socket.on_close = self._received
         self._clock, self._readers = clock, trio.lowlevel.ParkingLot()
         self.socket = SimpleNamespace(getpeername=lambda: dialed if is_ip(dialed[0]) else reached)
@@ -69,7 +98,7 @@ class _Stream:
             self._readers.unpark_all()
 
     async def send_all(self, data: bytes) -> None:
-        self._socket.send(data)
+        self._connections.send(self._socket, data)
 
     async def receive_some(self, size: int) -> bytes:
         if self._socket.is_open and not self._input:
@@ -87,20 +116,24 @@ def run_tool(
     *arguments: object,
     first: Node | None = None,
     published: Mapping[Address, Address] | None = None,
+    kill_after: Callable[[bytes], bool] = lambda sent: False,
 ) -> tuple[int, dict[str, Any]]:
     """Run `shoal COMMAND FIRST ARGUMENTS --json`. Returns the exit status and the document.
 
     With `published`, the tool reaches only these addresses, each of which is forwarded to a node's own.
     It then starts at the first of them.
+
+    `kill_after` sees all that the tool sends. If it returns True, those bytes are the last, and ToolKilled
+    is raised, possibly in a group.
     """
 
     async def connect(host: str, port: int) -> _Stream:
         dialed = host, port
         if published is None:
-            return _Stream(cluster, clock, dialed, dialed)
+            return _Stream(connections, clock, dialed, dialed)
         if dialed not in published:
             await trio.sleep_forever()
-        return _Stream(cluster, clock, dialed, published[dialed])
+        return _Stream(connections, clock, dialed, published[dialed])
 
     async def main() -> int | None:
         with clock.scope:
@@ -110,6 +143,7 @@ def run_tool(
         return None
 
     clock = _Clock(cluster)
+    connections = _Connections(cluster, kill_after)
     wall_clock = SimpleNamespace(time=clock.current_time)
     credentials = Credentials(password=cluster.network.password or None)
     host, port = next(iter(published)) if published else (first or cluster.alive[0]).address

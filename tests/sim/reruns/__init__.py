@@ -1,0 +1,1 @@
+"""Commands of `shoal` that are killed at each step, and run again."""
