@@ -9,6 +9,8 @@ FIELD = b"shoal-in-doubt"
 
 Doubts = Mapping[bytes, frozenset[str]]
 """For each key, the IDs of the shards that may have an old copy of it."""
+CONDITIONAL: frozenset[str] = frozenset()
+"""The doubt about a key that was being sent in a crash. No shard's copy of it is known to be old."""
 
 
 def format_keys(author: str, doubts: Doubts) -> bytes:

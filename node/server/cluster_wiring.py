@@ -67,8 +67,11 @@ def join_cluster(
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)
     server.cluster.on_durable_mode_changed = partial(_apply_durable_mode, server)
-    if machine.view.myself.is_primary and not (server.replication.is_restart_clean or machine.is_durable):
-        server.doubt_log.take_over(None)
+    if machine.view.myself.is_primary and not server.replication.is_restart_clean:
+        if machine.is_durable:
+            server.doubt_log.doubt_sent_keys()
+        else:
+            server.doubt_log.take_over(None)
     return server.cluster
 
 

@@ -16,6 +16,8 @@ the target counts as restored if it has the value that was sent.
 
 A tombstone (`cluster/doubt_log.py`) travels as a RESTORE that has already expired. That deletes the key on
 any server, and unlike DEL it is among the commands that a user for migrations is allowed.
+A conditional one first sends a placeholder without REPLACE. The target accepts that only if it has no copy,
+or an unchanged one (`cluster/imported_keys.py`).
 """
 
 from __future__ import annotations
@@ -78,6 +80,12 @@ class _Deletion(NamedTuple):
     key: bytes
 
 
+class _Placeholder(NamedTuple):
+    """The first command for a conditional tombstone."""
+
+    key: bytes
+
+
 class _ValueCheck(NamedTuple):
     """A DUMP that fetches the target's value of a key that it rejected."""
 
@@ -121,19 +129,21 @@ class Exchange:
         """The keys the target has confirmed."""
         self._error: str | None = None
         self._unsent = memoryview(b"")
-        self._awaited: deque[_Batch | _Deletion | _ValueCheck | _Control] = deque()
+        self._awaited: deque[_Batch | _Deletion | _Placeholder | _ValueCheck | _Control] = deque()
         """One entry for each outstanding reply."""
         self._refused: list[MovingKey] = []
         """The keys of rejected batches, to be resent one by one."""
         self._present: list[_ValueCheck] = []
         """Keys that already exist on the target, possibly from the first attempt."""
+        self._placeholders: list[bytes] = []
+        """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False
         self._has_sent_keys = False
         self._setup_failed = False
         """Whether AUTH, SELECT or CLUSTER MYID failed. Keys stored since may be in the wrong database."""
         self.is_retry = False
         """Whether an earlier connection broke, so that the target may have keys it did not confirm."""
-        self._maybe_stored: set[bytes] = set(request.names) if request.is_repeat else set()
+        self._maybe_stored = {moving.key for moving in request.keys} if request.is_repeat else set()
         """The keys that the target's shard was sent, and for which no reply has come."""
 
     @property
@@ -170,6 +180,7 @@ class Exchange:
         self._awaited.clear()
         self._refused.clear()
         self._present.clear()
+        self._placeholders.clear()
         self._failed_to_send = self._has_sent_keys = False
         request = self.request
         commands: list[bytes] = []
@@ -204,6 +215,9 @@ class Exchange:
         elif self._present:
             present, self._present = self._present, []
             self._send(self._encode_checks(present))
+        elif self._placeholders:
+            self._send([self._encode_deletion(key) for key in self._placeholders])
+            self._placeholders.clear()
         self.deadline = self._clock() + self.timeout_seconds
 
     def abandon_link(self) -> None:
@@ -232,12 +246,21 @@ class Exchange:
             self._awaited.append(_Control.DOUBTS)
             commands.append(request.doubts)
         commands += self._encode_batches(keys) if self.link.has_restore_keys else self._encode_singly(keys)
-        return commands + [self._encode_deletion(key) for key in request.tombstones if key not in done]
+        return commands + [self._encode_tombstone(key) for key in request.tombstones if key not in done]
 
     @property
     def _restore_command(self) -> bytes:
         assert self.link is not None
         return b"RESTORE-ASKING" if self.is_cluster and not self.link.is_plain_port else b"RESTORE"
+
+    def _encode_tombstone(self, key: bytes) -> bytes:
+        assert self.link is not None
+        if key not in self.request.conditional:
+            return self._encode_deletion(key)
+        self._awaited.append(_Placeholder(key))
+        if self.link.has_restore_keys:
+            return encode_command(pack([MovingKey(key, 1, b"")], replace=False))
+        return encode_command((self._restore_command, key, b"1", dump(b"")))
 
     def _encode_deletion(self, key: bytes) -> bytes:
         self._awaited.append(_Deletion(key))
@@ -322,16 +345,24 @@ class Exchange:
             self._maybe_stored.update(moving.key for moving in sent.keys)
         elif isinstance(sent, _Batch):
             self.restored += [moving.key for moving in sent.keys]
-        elif isinstance(sent, _Deletion) and is_error:
-            self._error = self._error or str(reply)
-        elif isinstance(sent, _Deletion):
-            if not self._setup_failed:
-                self.restored.append(sent.key)
+        elif isinstance(sent, _Deletion | _Placeholder):
+            self._handle_tombstone(sent, str(reply) if is_error else None)
         elif is_error and sent not in _OPTIONAL:
             self._error = self._error or str(reply)
             self._setup_failed = True
         elif sent is _Control.SELECT:
             self.link.database = self.request.database
+
+    def _handle_tombstone(self, sent: _Deletion | _Placeholder, refusal: str | None) -> None:
+        """Count a tombstone as moved once the target has deleted its copy, or has kept a changed one."""
+        if self._setup_failed:
+            return
+        if refusal is None and isinstance(sent, _Placeholder):
+            self._placeholders.append(sent.key)
+        elif refusal is None or refusal.startswith("BUSYKEY"):
+            self.restored.append(sent.key)
+        else:
+            self._error = self._error or refusal
 
     def _check_identity(self, reply: object) -> None:
         """End the exchange unless the reply to CLUSTER MYID is the required ID."""

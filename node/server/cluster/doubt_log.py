@@ -11,18 +11,24 @@ Why it ends: every tool migrates what CLUSTER GETKEYSINSLOT lists until nothing 
 If the move is aborted and the slot goes to a third shard, the old copy stays where it is. The new owner then
 inherits the doubt.
 
+The source may also crash before the answer comes. So it records which keys it sends, and whoever takes over
+doubts those that still exist. It cannot tell them from keys whose deletion was lost in the crash, and which
+clients have since written on the target. Their tombstones are therefore *conditional*: they delete only a
+copy that is unchanged since it arrived.
+
 Each change is an argument of REPLCONF GETACK in the replication stream and the AOF, and a snapshot has the
 whole set in an auxiliary field. Other servers ignore both.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slots import key_slot
-from shoal.node.persistence.doubt_format import FIELD, Doubts, format_keys, parse_keys
+from shoal.node.persistence.doubt_format import CONDITIONAL, FIELD, Doubts, format_keys, parse_keys
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
@@ -34,7 +40,10 @@ if TYPE_CHECKING:
 
 IN_DOUBT = b"in-doubt="
 SETTLED = b"settled="
-PREFIXES = (IN_DOUBT, SETTLED)
+SENT = b"sent="
+PREFIXES = (IN_DOUBT, SETTLED, SENT)
+MAX_SENT_RECORDS = 256
+"""How many concurrent MIGRATEs are covered in a crash."""
 INHERIT = (b"CLUSTER", b"SYNCSLOTS", b"CAPA", b"IN-DOUBT")
 """The command that passes doubts to a migration's target. An older release ignores or refuses it."""
 
@@ -92,8 +101,15 @@ class DoubtLog:
         self._propagation = propagation
         self._aof = aof
         self._keys = context.keys_in_doubt
+        self._sent: deque[bytes] = deque(maxlen=MAX_SENT_RECORDS)
+        """The latest `SENT` records. Only `take_over` needs their keys, so they stay unparsed until then."""
 
     # --- on a primary ------------------------------------------------------------------------------
+
+    def record_sent(self, keys: Iterable[bytes]) -> None:
+        """Tell the replicas and the AOF that MIGRATE is about to send these keys."""
+        if self._propagation.is_wanted:
+            self._write(SENT, dict.fromkeys(keys, CONDITIONAL))
 
     def add(self, keys: Sequence[bytes], target: Node) -> None:
         """Record that the target may have these keys."""
@@ -118,6 +134,8 @@ class DoubtLog:
         """Settle the keys of slots that have left in another way, for example atomically."""
         cluster = self._context.cluster
         gates = self._context.gates
+        if self._sent and cluster is not None and not cluster.view.migrating:
+            self._sent.clear()
         if not self._keys.by_slot or cluster is None:
             return
         myself = cluster.view.myself
@@ -135,6 +153,20 @@ class DoubtLog:
         The same holds without a `predecessor`, after a crash: the record that settled them may be lost.
         """
         self._write(IN_DOUBT if self._keys.author == predecessor else SETTLED, self._keys.all())
+        self.doubt_sent_keys()
+
+    def doubt_sent_keys(self) -> None:
+        """After a restart or a promotion, doubt the keys that were sent but are still here."""
+        assert self._context.cluster is not None
+        migrating = self._context.cluster.view.migrating
+        database = self._context.keyspace.databases[0]
+        doubts = {}
+        while self._sent:
+            _, keys = self._parse(self._sent.popleft())
+            for key in keys:
+                if key_slot(key) in migrating and database.stored(key) is not None:
+                    doubts[key] = CONDITIONAL
+        self._write(IN_DOUBT, doubts)
 
     def _write(self, prefix: bytes, doubts: Doubts) -> None:
         if doubts and self._context.cluster is not None:
@@ -146,7 +178,10 @@ class DoubtLog:
 
     def apply(self, argument: bytes) -> None:
         """Make a change, and append it to the AOF."""
-        self._change(argument)
+        if argument.startswith(SENT):
+            self._sent.append(argument)
+        else:
+            self._change(argument)
         self._propagation.flush()
         if self._aof.is_recording:
             self._aof.pending.append(encode_command(_command(argument)))
@@ -162,12 +197,16 @@ class DoubtLog:
         text = self._keys.snapshot_fields().get(FIELD)
         return b"" if text is None else encode_command(_command(IN_DOUBT + text))
 
-    def _change(self, argument: bytes) -> None:
+    def _parse(self, argument: bytes) -> tuple[str, Doubts]:
+        """Return a record's author and keys. A malformed record changes nothing."""
         try:
-            author, keys = parse_keys(argument.partition(b"=")[2])
+            return parse_keys(argument.partition(b"=")[2])
         except ValueError:
             self._context.log(Level.WARNING, "Ignoring a malformed list of keys in doubt.")
-            return
+            return self._keys.author, {}
+
+    def _change(self, argument: bytes) -> None:
+        author, keys = self._parse(argument)
         if author != self._keys.author:  # a new primary's first record has all that it knows
             self._keys.by_slot.clear()
             self._keys.author = author

@@ -111,6 +111,8 @@ class KeysInFlight:
         self._protected.add(id(request))
         self._context.gates.migrating_keys |= frozenset(request.names)
         self._hold_hashes(request, 1)
+        if request.slot_target is not None:
+            self._doubt_log.record_sent(moving.key for moving in request.keys)
         self._context.effects.append(request)
 
     def release_all(self) -> None:

@@ -140,6 +140,7 @@ def migrate(
         slot_target=slot_target,
         doubts=b"" if slot_target is None else doubts_for(slot_target, session.server.context, keys),
         tombstones=tombstones,
+        conditional=frozenset(filter(session.server.context.keys_in_doubt.is_conditional, tombstones)),
     )
     if slot_target and tombstones and not is_member_address(session.server.context, target_host, target_port):
         # A wrong member would answer MOVED, but a server outside the cluster would delete its own keys.

@@ -228,6 +228,8 @@ class MigrateKeys:
     """The encoded command by which the target inherits the doubts about these keys, if there are any."""
     tombstones: tuple[bytes, ...] = ()
     """Further keys, which no longer exist here and are to be deleted on the target."""
+    conditional: frozenset[bytes] = frozenset()
+    """The tombstones that delete only a copy that no client has changed."""
 
     @property
     def names(self) -> list[bytes]:

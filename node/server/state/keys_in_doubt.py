@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.cluster.slots import key_slot
-from shoal.node.persistence.doubt_format import FIELD, Doubts, format_keys
+from shoal.node.persistence.doubt_format import CONDITIONAL, FIELD, Doubts, format_keys
 
 
 class KeysInDoubt:
@@ -19,6 +19,10 @@ class KeysInDoubt:
 
     def __contains__(self, key: bytes) -> bool:
         return bool(self.by_slot) and key in self.by_slot.get(key_slot(key), ())
+
+    def is_conditional(self, key: bytes) -> bool:
+        """Whether the target's copy of this key in doubt may have newer writes."""
+        return self.by_slot[key_slot(key)][key] == CONDITIONAL
 
     def all(self) -> Doubts:
         return {key: shards for doubts in self.by_slot.values() for key, shards in doubts.items()}

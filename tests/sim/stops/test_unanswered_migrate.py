@@ -360,3 +360,53 @@ def test_a_failover_after_a_clean_stop_keeps_the_tombstone(popped, has_left_earl
     popped.run_until(lambda: replica.server.is_primary, "the replica takes over")
     popped.run(500)
     assert popped.pop() is None
+
+
+def start_migrate(move):
+    """Send the list to a target that does not answer yet, because it waits for its replica."""
+    move.replica(1).pause()
+    move.connect(move.source).send(("MIGRATE", *move.target.address, JOBS, 0, 60_000))
+    move.run(50)
+    assert has(move.source, JOBS)
+    assert has(move.target, JOBS)
+
+
+@pytest.mark.parametrize("recovery", ["failover", "restart", "durable"])
+def test_a_crash_of_the_source_during_migrate_undoes_no_later_pop(recovery):
+    move = Move(appendonly=True, cluster_durable_replicas=int(recovery == "durable"))
+    source = move.source
+    replica = move.replica(0)
+    if recovery == "restart":
+        move.stop(replica)
+    start_migrate(move)
+    source.kill()
+    move.replica(1).resume()
+    if recovery == "restart":
+        replica.start()
+    else:
+        move.run_until(lambda: replica.server.is_primary, "the replica takes over")
+    source.start()
+    move.settle()
+    assert move.source is (source if recovery == "restart" else replica)
+    assert [move.pop(), move.pop()] == ["job", None]
+    move.fail_over(0)
+    move.finish_like_redis_cli()
+    move.assert_job_is_gone()
+
+
+@pytest.mark.parametrize("options", [(), ("REPLACE",)])
+def test_an_outdated_key_that_a_crash_brought_back_does_not_delete_newer_writes(options):
+    move = Move()
+    source = move.source
+    replica = move.replica(0)
+    start_migrate(move)
+    gray_faults.break_link(source, replica, PORT)
+    move.replica(1).resume()
+    move.run(50)
+    assert move.follow_redirect("RPUSH", JOBS, "next") == 2
+    source.kill()
+    move.run_until(lambda: replica.server.is_primary, "the replica takes over")
+    move.run(500)
+    assert move.pop() == "job"
+    assert move.migrate(JOBS, options=options) == "NOKEY"
+    assert move.follow_redirect("LINDEX", JOBS, -1) == "next"
