@@ -207,7 +207,7 @@ def _report_disputed(keys: Sequence[bytes], printer: Printer, *, knows_owners: b
 def _warn_of_revived(keys: set[bytes], printer: Printer) -> None:
     """Name the keys that one snapshot has, and another lists as deleted.
 
-    They cannot be left out: a client may have created one anew, between the moments of the two snapshots.
+    They cannot be left out: a client may have created one again, between the moments of the two snapshots.
     """
     for key in sorted(keys):
         printer.warning(

@@ -240,7 +240,7 @@ def _keeps_connection(trial: Trial) -> bool:
     if client in trial.clean.observation.open_clients:
         return trial.hit.command.client in trial.run.observation.open_clients
     calls = {step.call for step in trial.clean.steps if step.command.client == client}
-    if trial.cause is None or (len(calls) == 1 and None not in calls):  # or each call connects anew
+    if trial.cause is None or (len(calls) == 1 and None not in calls):  # or each call reconnects
         return False
     old = {step.command.client for step in (*trial.run.before(trial.hit), trial.hit)}
     return all(step.command.client in old for step in trial.run.after(trial.hit))

@@ -269,7 +269,7 @@ class Backoff:
         self.reset()
 
     def reset(self) -> None:
-        """Start anew, after progress."""
+        """Start over, after progress."""
         self._deadline: float | None = None
         self._pause = POLL_SECONDS
 

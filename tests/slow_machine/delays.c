@@ -31,7 +31,7 @@ int fdatasync(int fd) {
     return REAL(fdatasync)(fd);
 }
 
-/* Most tests connect anew for each command, so this lets gossip and timers come between any two steps.
+/* Most tests reconnect for each command, so this lets gossip and timers come between any two steps.
  * A process stalls at most once per second, or a proxy with many links would exceed the node timeout. */
 int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
     static time_t stalled_at;

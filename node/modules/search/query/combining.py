@@ -1,7 +1,7 @@
 """Lets a union or intersection of long lists pause. See `progress.py` for the attempts.
 
 How it arises: each common word has an entry for most documents, and a query can have many such words.
-The rule: the operands are read one at a time, and each is planned anew after a write. An attempt takes the
+The rule: the operands are read one at a time, and each is planned again after a write. An attempt takes the
 result for the documents that have not changed since the first operand, and tests the others itself.
 So the matches are exact. A score can rest on the statistics of any moment during the query.
 """
