@@ -52,6 +52,20 @@ def cluster_nodes(view: ClusterView, addressing: Addressing = PEER_ADDRESSING) -
     return "".join(f"{node_line(view, node, addressing)}\n" for node in view.nodes.values()).encode("ascii")
 
 
+def internal_names(view: ClusterView, addressing: Addressing) -> bytes:
+    """Return a line of CLUSTER INFO with the host names that CLUSTER NODES hides from this client, if any.
+
+    Cluster clients would try to connect to them. The admin tool only shows them, and accepts them as names.
+    """
+    among_peers = Addressing(tls=addressing.tls)
+    names = ",".join(
+        f"{node.id}={node.hostname}:{among_peers.port(node)}"
+        for node in view.nodes.values()
+        if node.hostname and not addressing.hostname(node)
+    )
+    return f"cluster_internal_names:{names}\r\n".encode("ascii") if names else b""
+
+
 def cluster_replicas(
     view: ClusterView, primary: Node, addressing: Addressing = PEER_ADDRESSING
 ) -> list[Value]:

@@ -182,6 +182,7 @@ class Failover(Command):
 
     def prepare(self, options: Namespace) -> None:
         """Without a seed, find the cluster through the node itself."""
+        from shoal.cli.local.target import target_seeds
         from shoal.cli.seeds import seeds_for_subject
 
         if options.seeds:
@@ -197,6 +198,8 @@ class Failover(Command):
             raise CliError("give one node")
         apply_url(given, options)
         options.seeds = given.addresses
+        if "://" not in options.node and (target := target_seeds()):
+            options.seeds += target.addresses  # the node may be down, or its name may be internal
         options.node = str(given.addresses[0])
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

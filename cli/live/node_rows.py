@@ -77,6 +77,7 @@ def _row(poll: ClusterPoll, member: Member, color: int | None) -> NodeRow:
     state, tone = _state(poll, member)
     row = NodeRow(member.id, str(member), role, color, state, tone, ranges_of(slots), slots.bit_count())
     row.is_down = state in ("failed", "no answer")
+    row.name = member.entry.name if member.entry.internal_name else ""
     # Each database above 0 lives on the owner of one slot.
     databases = [number for number in poll.topology.whole_databases if slots >> home_slot(number) & 1]
     details = {

@@ -43,6 +43,12 @@ class NodeRow:
     disk: str | None = None
     is_down: bool = False
     details: dict[str, str] = field(default_factory=dict)
+    name: str = ""
+    """The host name in the nodes' own network, if the tool is outside it."""
+
+    @property
+    def label(self) -> str:
+        return f"{self.address} ({self.name})" if self.name else self.address
 
 
 @dataclass(frozen=True, slots=True)

@@ -160,7 +160,7 @@ class Screen:
         has_role = self._width >= _NARROW
         table = Table(box=None, expand=True, padding=(0, 1, 0, 0), pad_edge=False)
         # Addresses differ at their ends, so they lose their beginnings if there is no room.
-        room = min(max(len(node.address) for node in rows), max(self._width // 2 - 2, _PORT_WIDTH))
+        room = min(max(len(node.label) for node in rows), max(self._width // 2 - 2, _PORT_WIDTH))
         table.add_column("  node", no_wrap=True, min_width=room + 2)
         for title in ["role"] * has_role + ["state"]:
             table.add_column(title, no_wrap=True)
@@ -168,7 +168,7 @@ class Screen:
             table.add_column(column.title + (arrow if column is order else ""), justify="right", no_wrap=True)
         for node in rows:
             figures = ("-" if (value := each.value(node)) is None else each.format(value) for each in columns)
-            address = node.address if len(node.address) <= room else f"…{node.address[1 - room :]}"
+            address = node.label if len(node.label) <= room else f"…{node.label[1 - room :]}"
             table.add_row(
                 _line(_text(">" if node is selected else "■", _color(node)), _text(address)),
                 *[_text(node.role)] * has_role,
@@ -182,7 +182,7 @@ class Screen:
         table = Table.grid(padding=(0, 2))
         for name, value in node.details.items():
             table.add_row(_text(name, "dim"), _text(value))
-        title = _line(_text(node.address, "bold"), _text(node.role), _text(node.state, _TONES[node.tone]))
+        title = _line(_text(node.label, "bold"), _text(node.role), _text(node.state, _TONES[node.tone]))
         events = [event for event in self._overview.events if event.node == node.id]
         return ["", title, table, *_events(events[:height], wrap=True)]
 

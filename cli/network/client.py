@@ -211,7 +211,9 @@ async def authenticate(connection: Client, credentials: Credentials, timeout: fl
             ) from error
         if isinstance(error.__context__, trio.TooSlowError):
             raise
-        raise ConnectionLostError(f"{error}; if the port uses TLS, add --tls") from error
+        raise ConnectionLostError(
+            f"{error}; the server may still be starting, or if the port uses TLS, add --tls"
+        ) from error
     except ReplyError as error:
         if error.code == "NOAUTH":
             raise ReplyError(f"{connection.address} wants a password: add {credentials.options}") from error

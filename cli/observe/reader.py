@@ -24,7 +24,7 @@ from shoal.cli.topology.info_fields import keys_by_database, other_databases
 from shoal.cli.topology.migrations import Dialect, parse_migration
 from shoal.cli.topology.plain_ports import CLUSTER_MODE, plain_port_error
 from shoal.cli.topology.standalone import StandaloneNode
-from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+from shoal.cli.topology.views import LiveNode, add_internal_names, parse_cluster_nodes
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.history import CAPACITY
 
@@ -118,8 +118,8 @@ class Reader:
         fields = self._settings | _parse_fields([info])
         if is_cluster:
             keys = sum(keys_by_database(fields).values())
-            view = tuple(parse_cluster_nodes(text_of(needed)))
             state = _parse_fields([others[1]])
+            view = tuple(add_internal_names(parse_cluster_nodes(text_of(needed)), state))
             myself = next(entry for entry in view if entry.is_myself)
             node = LiveNode(myself, self._address, keys, view, state, other_databases(fields))
         else:

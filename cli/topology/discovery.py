@@ -31,6 +31,7 @@ from shoal.cli.topology.views import (
     Topology,
     TopologyError,
     Unreachable,
+    add_internal_names,
     own_entry,
     parse_cluster_nodes,
 )
@@ -309,9 +310,9 @@ async def read_node(connection: Client) -> LiveNode:
                 ["Without a cluster, use shoal info, call, backup, restore, import, dashboard, top or why."],
             )
         raise nodes
-    view = parse_cluster_nodes(expect_text(nodes))
-    myself = own_entry(view)
     state = parse_info_reply(info)
+    view = add_internal_names(parse_cluster_nodes(expect_text(nodes)), state)
+    myself = own_entry(view)
     node = LiveNode(myself, connection.address, 0, tuple(view), state)
     if not isinstance(keys, int):
         return await _count_without_dbsize(connection, node, keys)

@@ -34,7 +34,7 @@ class NodeNames:
         The seed's lists come first, so that a node can be named while it is down.
         """
         if ":" not in text:
-            return text  # an ID, a port on any host, or "all"
+            return text  # an ID, a host name, a port on any host, or "all"
         try:
             (address,) = parse_seeds(text).addresses
         except ValueError:
@@ -42,7 +42,7 @@ class NodeNames:
         if not self._view:
             async with connected(self._seed, self._credentials) as seed:
                 self._view = (await read_node(seed)).view
-        if any(address in entry.listed_addresses for entry in self._view):
+        if any(address in (*entry.listed_addresses, entry.internal_name) for entry in self._view):
             return str(address)
 
         resolved = {Address(ip, address.port) for ip in await resolve(address.host)}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import chain
 
@@ -21,6 +21,8 @@ SlotRange = tuple[int, int]
 _CACHED_LINES = 1024
 _NODE_ID_LENGTH = 40
 _ID_CHARACTERS = frozenset("0123456789abcdefghijklmnopqrstuvwxyz")
+_INTERNAL_NAME = re.compile(r"(?P<id>\w+)=(?P<host>[\w.-]+):(?P<port>[0-9]{1,5})")
+_ADDRESS_IN_TEXT = re.compile(r"(?:\[[0-9a-f:]+\]|\b[0-9.]{7,15}):[0-9]+")
 
 
 class TopologyError(CliError):
@@ -49,6 +51,19 @@ class NodeEntry:
     ping_sent_ms: int = field(default=0, compare=False)
     """The Unix time of the ping that the node has not answered yet, or 0."""
     hostname: str = ""
+    internal_name: Address | None = field(default=None, compare=False)
+    """The host name and port in the nodes' own network, if the tool is outside it. It cannot be dialed."""
+
+    @property
+    def name(self) -> str:
+        """The announced host name, such as that of a Compose service. It is empty if there is none."""
+        return self.internal_name.host if self.internal_name else self.hostname
+
+    def has_name(self, text: str) -> bool:
+        """Whether `text` is the host name, or the internal one with its port."""
+        if self.internal_name and text == str(self.internal_name):
+            return True
+        return bool(text) and text == self.name
 
     @property
     def address(self) -> Address:
@@ -90,6 +105,13 @@ def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     if sum(entry.is_myself for entry in entries) != 1:
         raise TopologyError("the server's CLUSTER NODES does not name the server itself")
     return entries
+
+
+def add_internal_names(view: Iterable[NodeEntry], cluster_info: Mapping[str, str]) -> list[NodeEntry]:
+    """Complete a view with the host names that an external port reports only in CLUSTER INFO."""
+    items = map(_INTERNAL_NAME.fullmatch, cluster_info.get("cluster_internal_names", "").split(","))
+    names = {item["id"]: Address(item["host"], int(item["port"])) for item in items if item}
+    return [replace(entry, internal_name=names[entry.id]) if entry.id in names else entry for entry in view]
 
 
 def own_entry(view: Iterable[NodeEntry]) -> NodeEntry:
@@ -374,6 +396,15 @@ class Topology:
     def replicas_of(self, primary_id: str) -> list[LiveNode]:
         return [node for node in self.replicas if node.entry.primary_id == primary_id]
 
+    def with_names(self, text: str) -> str:
+        """Add the internal host name to each node's address, as in `127.0.0.1:7002 (node-2)`.
+
+        The text must not contain a command, which could then no longer be pasted.
+        """
+        entries = (entry for node in self.nodes for entry in node.view if entry.internal_name)
+        labels = {str(entry.address): f"{entry.address} ({entry.name})" for entry in entries}
+        return _ADDRESS_IN_TEXT.sub(lambda found: labels.get(found[0], found[0]), text)
+
     def find(self, text: str) -> LiveNode:
         """As `find_member`, but the node must have answered."""
         node = self.find_member(text)
@@ -384,7 +415,7 @@ class Topology:
         return node
 
     def find_member(self, text: str) -> LiveNode | Unreachable:
-        """Find a node by ID, dialed or listed address, unique ID prefix or unique port. Raises CliError.
+        """Find a node by ID, by address, or by a unique host name, ID prefix or port. Raises CliError.
 
         A node that answers wins over an absent one, whose address it may have taken.
         """
@@ -397,14 +428,14 @@ class Topology:
         def is_named(member: LiveNode | Unreachable) -> bool:
             is_prefix = bool(text) and member.entry.id.startswith(text.lower())
             is_address = text in (str(member.address), str(member.address.port))
-            return is_prefix or is_address or member.entry.id in listed
+            return is_prefix or is_address or member.entry.id in listed or member.entry.has_name(text)
 
         matches: list[LiveNode | Unreachable] = [node for node in self.nodes if is_named(node)]
         if not matches:
             matches = [lost for lost in self.absent if is_named(lost)]
         if len(matches) == 1:
             return matches[0]
-        known = ", ".join(str(node.address) for node in self.nodes)
+        known = self.with_names(", ".join(str(node.address) for node in self.nodes))
         raise CliError(f"no node {text} in this cluster; give a node's id or one of {known}")
 
     def find_primary(self, text: str) -> LiveNode:

@@ -6,8 +6,9 @@ import { dot, nodeAt, nodeOf, overview } from "./model.js";
 import { count, microseconds, rate, size } from "./units.js";
 
 const EVENTS_IN_DETAILS = 6;
+const label = (node) => (node.name ? `${node.address} (${node.name})` : node.address);
 const COLUMNS = {
-  address: { title: "Node", format: (text, node) => element("button", {}, dot(node), text), isText: true },
+  address: { title: "Node", format: (_, node) => element("button", {}, dot(node), label(node)), isText: true },
   role: { title: "Role", format: String, isText: true, class: "wide" },
   state: { title: "State", format: (text, node) => pill(text, node.tone), isText: true },
   slots: { title: "Slots", format: (value) => (value ? count(value) : "–"), class: "wide cluster" },
@@ -41,7 +42,7 @@ function sortBy(name) {
 
 function matching() {
   const words = byId("node-filter").value.toLowerCase().split(" ");
-  const fits = (node, word) => `${node.address} ${node.role} ${node.state}`.includes(word)
+  const fits = (node, word) => `${label(node)} ${node.role} ${node.state}`.includes(word)
     || (word.length > 5 && node.id.startsWith(word)); // a shorter one may be a port
   return overview.nodes.filter((node) => words.every((word) => fits(node, word)));
 }
@@ -88,7 +89,7 @@ function drawDetails() {
   const node = nodeOf(opened);
   if (!node) return byId("details").close();
   const events = overview.events.filter((event) => event.node === node.id && !event.is_detail);
-  show("details-title", dot(node), `${node.address} `, pill(node.role, "plain"), " ", pill(node.state, node.tone));
+  show("details-title", dot(node), `${label(node)} `, pill(node.role, "plain"), " ", pill(node.state, node.tone));
   show("facts", Object.entries(node.details).map(term));
   show("node-events", events.slice(0, EVENTS_IN_DETAILS).map(eventItem));
 }

@@ -12,6 +12,7 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
 from tests.certificates import CLUSTER, TLS_CLUSTER, Authority, tls_nodes
+from tests.cli.conftest import shoal
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.ports import free_port
 from tests.processes.cluster_load import Connection
@@ -148,3 +149,19 @@ def test_the_external_port_uses_tls_if_the_node_does(tmp_path):
     with tls_nodes(tmp_path, authority, *TLS_CLUSTER, *external) as nodes:
         share_slots(nodes)
         assert addresses_in_topology(port, authority.client()) == {f"{CLIENT_IP}:{port}"}
+
+
+def test_outside_the_nodes_network_the_tool_shows_and_accepts_their_host_names(pair):
+    first, second = pair
+    seed = f"{HOST}:{external_port(first)}"
+    published = f"{HOST}:{external_port(second)}"
+    for node, name in zip(pair, ("node-0", "node-1"), strict=True):
+        node.ask("CONFIG", "SET", "cluster-announce-client-ipv4", HOST, "cluster-announce-hostname", name)
+    wait_until(lambda: "=node-1:" in ask(external_port(first), "CLUSTER", "INFO"), "the name spreads")
+    assert "node-1" not in ask(external_port(first), "CLUSTER", "NODES")
+    assert "cluster_internal_names" not in first.ask("CLUSTER", "INFO")
+
+    for slot, name in enumerate(("node-1", f"node-1:{second.port}")):
+        assert shoal("reshard", seed, "--ranges", slot, "--to", name, "--yes").status == 0
+    assert " 0-1 " in second.ask("CLUSTER", "NODES")
+    assert f"{published} (node-1)" in shoal("top", seed).out

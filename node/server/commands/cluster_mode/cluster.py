@@ -33,7 +33,9 @@ def cluster_of(session: ServerSession) -> ClusterMode:
 
 
 def cluster_info(session: ServerSession) -> Reply:
-    return Verbatim(cluster_info_text(session.server, cluster_of(session)))
+    cluster = cluster_of(session)
+    names = reports.internal_names(cluster.view, _addressing(session))
+    return Verbatim(cluster_info_text(session.server, cluster) + names)
 
 
 def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
