@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.local.voting import majority_warnings
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.settings.differences import Comparison, Difference, compare
@@ -20,7 +21,6 @@ from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import Migration, running_migrations
 from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
-from shoal.cli.topology.single_shard import failover_warnings
 from shoal.cli.topology.views import Topology
 from shoal.cli.topology.zones import Zones, read_zones, zone_warnings
 from shoal.cluster.slots import SLOT_COUNT
@@ -62,7 +62,7 @@ async def run_check(
         printer.line(str(each))
     outages = find_outages(view, states)
     durable = _check_durability(view, states, printer)
-    warnings = [*lost_node_warnings(view), *failover_warnings(view), *zone_warnings(view, facts.zones)]
+    warnings = [*lost_node_warnings(view), *majority_warnings(view), *zone_warnings(view, facts.zones)]
     warnings += _redundancy_warnings(view, states)
     for text in warnings:
         printer.warning(text)

@@ -1,4 +1,4 @@
-"""Rules for failover: a lost quorum, a shard without a leader, and a primary without a replica."""
+"""Rules for failover: a lost quorum, and a shard without a leader."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
-from shoal.cli.topology.conditions import has_structured_conditions, nodes_named_by
+from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.remedies import (
     LastResort,
-    replica_remedy,
     shell_command,
 )
 from shoal.cluster.quorum import majority
@@ -58,53 +57,6 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
     yield Finding(
         "majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort
     )
-
-
-def unreplicated_primaries(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn of the primaries that have no in-sync replica."""
-    if not _expects_replicas(poll):
-        return
-    members = poll.members.values()
-    replicated = {each.shard for each in members if each.entry.primary_id and _is_in_sync(poll, each)}
-    lone = [each for each in poll.primaries if each.report is not None and each.id not in replicated]
-    if not lone:
-        return
-    slots = sum(each.slots for each in lone)
-    others = [replica for each in lone for replica in poll.replicas_of(each)]
-    if poll.is_self_managing:
-        advice, command = replica_remedy(poll.topology, poll.states, poll.live[lone[0]].node)
-    else:
-        tool = "shoal add-node" if poll.is_cluster else "REPLICAOF"
-        advice = f"Bring the missing nodes back, or add a replica with {tool}."
-        command = ""
-    yield Finding(
-        "last-copy",
-        f"{listing(lone)} {'has' if len(lone) == 1 else 'have'} no working replica.",
-        [
-            f"After one more failure, no node can take over{f' {slot_names(slots)}' if slots else ''}",
-            f"Not in sync: {listing(others)}" if others else "",
-        ],
-        advice,
-        [each.id for each in lone],
-        is_warning=True,
-        safe_command=command,
-    )
-
-
-def _expects_replicas(poll: ClusterPoll) -> bool:
-    """Whether some node is a replica, or may have been one. Running without any is the operator's choice."""
-    if poll.reference.fields.get("cluster_layout", "").endswith(" 0"):
-        return False
-    members = poll.members.values()
-    return any(each.entry.primary_id or (each.report is None and not each.slots) for each in members)
-
-
-def _is_in_sync(poll: ClusterPoll, replica: Member) -> bool:
-    """Whether a replica follows its primary. Its own link can look fine while its primary sees it stall."""
-    primary = poll.members.get(replica.shard)
-    if primary and primary.report and replica.id in nodes_named_by(primary.report.fields, "stalled-replica"):
-        return False
-    return not is_down(poll, replica) if replica.report is None else not replica.report.is_link_down
 
 
 def durable_shards(poll: ClusterPoll) -> Iterator[Finding]:

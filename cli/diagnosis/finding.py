@@ -29,6 +29,11 @@ class Finding:
     last_resort: LastResort | None = None
     is_symptom: bool = False
     """Whether an earlier finding explains this one (see root_cause.py)."""
+    may_be_intended: bool = False
+    """Whether this warning is about a set-up that an operator may choose. `shoal why` lists it as a fact."""
+
+    def __str__(self) -> str:
+        return f"{self.summary} {self.full_advice}".rstrip()
 
     @property
     def command(self) -> str:

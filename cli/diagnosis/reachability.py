@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.errors import ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
-from shoal.cli.observe.node_report import SILENT_SECONDS, NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
@@ -27,9 +25,7 @@ from shoal.cluster.state.history import Kind, Tag
 
 def is_down(poll: ClusterPoll, member: Member) -> bool:
     """Whether neither we nor any peer has a sign of life."""
-    if member.report is not None or _refuses(member) or member.is_linked:
-        return False
-    return not any(_hears(peer, member) for peer in poll.peers_of(member).values())
+    return poll.liveness(member).is_down
 
 
 def has_exited(poll: ClusterPoll, member: Member) -> bool:
@@ -68,25 +64,6 @@ def forced_repair(poll: ClusterPoll, *, also_lost: int = 0) -> LastResort:
         return abandon_lost_nodes(poll.topology)
     loss = f"all keys of {slot_names(lost_slots)}, and any other writes that only those nodes had"
     return abandon_lost_nodes(poll.topology, loss)
-
-
-def _refuses(member: Member) -> bool:
-    """Whether the node has answered the tool with an error, which proves that it runs."""
-    return member.failure is not None and not isinstance(member.failure, ConnectionLostError)
-
-
-def _hears(peer: NodeReport, member: Member) -> bool:
-    """Whether a peer receives packets from a node.
-
-    That is so if its pings are answered, or if it does not suspect the node although a ping has timed out.
-    Only the node's own packets can prevent that suspicion.
-    """
-    if peer.has_flagged(member.id, ["fail", "fail?", "noaddr"]):
-        return False
-    silence = peer.ping_wait_seconds(member.id)
-    answers_pings = silence <= 0 and peer.entries[member.id].connected
-    has_ping_timed_out = silence > peer.node_timeout + SILENT_SECONDS
-    return answers_pings or has_ping_timed_out
 
 
 def has_wrong_address(poll: ClusterPoll, member: Member) -> bool:

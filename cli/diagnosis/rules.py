@@ -3,13 +3,33 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from shoal.cli.diagnosis import clients, failover, hosts, layout, losses, reachability, root_cause, slots
+from shoal.cli.diagnosis import (
+    clients,
+    failover,
+    hosts,
+    layout,
+    losses,
+    reachability,
+    resilience,
+    root_cause,
+    slots,
+)
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.node_conditions import with_node_conditions
 from shoal.cli.observe.cluster_poll import ClusterPoll
 
+Rule = Callable[[ClusterPoll], Iterable[Finding]]
+
+RESILIENCE_RULES: tuple[Rule, ...] = (
+    resilience.unreplicated_primaries,
+    resilience.too_few_voters,
+    resilience.incomplete_single_shard,
+    losses.crowded_zones,
+)
+"""The rules that depend on roles and slots, and so can judge a plan."""
 # Causes come before their consequences.
 _RULES = (
     hosts.disk_errors,
@@ -30,11 +50,10 @@ _RULES = (
     hosts.full_memory,
     layout.failing_migrations,
     hosts.wrong_clocks,
-    failover.unreplicated_primaries,
+    *RESILIENCE_RULES,
     losses.discarded_writes,
     losses.lost_keys,
     slots.stray_keys,
-    losses.crowded_zones,
     layout.unmet_layout,
     clients.refused_now,
 )
@@ -42,9 +61,14 @@ _ROUNDS_KEPT = 30
 _RESTART_ARTIFACTS = ("wrong-address", "bus-blocked")
 
 
+def run_rules(poll: ClusterPoll, rules: Iterable[Rule] = _RULES) -> list[Finding]:
+    """Return what the rules find in a poll."""
+    return [finding for rule in rules for finding in rule(poll)]
+
+
 def diagnose(poll: ClusterPoll) -> list[Finding]:
     """Return all findings of one poll, including those that may be transient."""
-    findings = with_node_conditions(poll, [finding for rule in _RULES for finding in rule(poll)])
+    findings = with_node_conditions(poll, [each for each in run_rules(poll) if not each.may_be_intended])
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(poll)
     return [with_formatted_evidence(finding, poll) for finding in findings]

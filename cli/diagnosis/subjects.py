@@ -8,13 +8,14 @@ from dataclasses import dataclass, replace
 
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.rules import RESILIENCE_RULES, run_rules
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address, obvious_address
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.databases import DatabaseRow, database_rows
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.databases import home_slot_ranges, name_databases
-from shoal.cli.topology.single_shard import failover_warnings, growth_facts
+from shoal.cli.topology.single_shard import growth_facts
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
@@ -115,6 +116,7 @@ def _cluster_subject(poll: ClusterPoll) -> Subject:
     answers = f"{len(poll.live)} of {len(poll.members)} nodes answer."
     answers = "The node answers." if len(poll.members) == len(poll.live) == 1 else answers
     facts = [*_single_shard_facts(poll), *_database_facts(poll)] if poll.is_cluster else [_STANDALONE]
+    facts += [str(each) for each in run_rules(poll, RESILIENCE_RULES) if each.may_be_intended]
     return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS)
 
 
@@ -157,7 +159,7 @@ def _single_shard_facts(poll: ClusterPoll) -> list[str]:
     summary = (
         f"This is a single shard. Sentinel clients know its primary as {view.single_shard.sentinel_name}."
     )
-    return [summary, *failover_warnings(view), *growth_facts(view)]
+    return [summary, *growth_facts(view)]
 
 
 def _is_named(member: Member, text: str) -> bool:

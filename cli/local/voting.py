@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import trio
 
+from shoal.cli.diagnosis.resilience import incomplete_single_shard, too_few_voters
 from shoal.cli.errors import ReplyError
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.settings import change_settings
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory, writing_to
 from shoal.cli.network.client import Client
+from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.topology.creation import JOIN_TIMEOUT, wait_for_voters
-from shoal.cli.topology.single_shard import SAFE_NODES, TWO_NODES, failover_warnings
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
 from shoal.cli.topology.views import Topology
 
@@ -40,11 +41,9 @@ async def let_replicas_vote(directory: Path, cluster: LocalCluster, links: Seque
         await wait_for_voters(links)
 
 
-def majority_warnings(view: Topology) -> Iterator[str]:
+def majority_warnings(view: Topology) -> list[str]:
     """Why the replicas of this cluster would not take over by themselves."""
-    if view.single_shard is not None:
-        yield from failover_warnings(view)
-    elif view.replicas and len(view.nodes[0].view) < SAFE_NODES:
-        yield TWO_NODES
-    elif view.replicas and len(view.voter_ids) < SAFE_NODES:
-        yield f"Automatic failover needs {SAFE_PRIMARIES} primaries, or {_DIRECTIVE} yes on all nodes."
+    if not view.nodes:
+        return []
+    poll = poll_from_view(view, {})
+    return [str(finding) for finding in (*too_few_voters(poll), *incomplete_single_shard(poll))]

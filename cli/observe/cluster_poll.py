@@ -6,13 +6,14 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.endpoints import Endpoints
+from shoal.cli.topology.liveness import Liveness, liveness
 from shoal.cli.topology.migrations import Migration
-from shoal.cli.topology.views import NodeEntry, Topology
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
@@ -87,6 +88,18 @@ class ClusterPoll:
         """The nodes that hold the keys."""
         self.topology = Topology(reference.node.address, tuple(report.node for report in self.live.values()))
 
+    def liveness(self, member: Member) -> Liveness:
+        """Judge whether a node runs. Any error that it has replied with proves that it does."""
+        has_replied = member.failure is not None and not isinstance(member.failure, ConnectionLostError)
+        if member.report is not None:
+            return Liveness.ANSWERING
+        if has_replied or member.is_linked:
+            return Liveness.UNREACHABLE
+        return liveness(self.topology, member.id, self._hears)
+
+    def _hears(self, viewer: LiveNode, entry: NodeEntry) -> bool:
+        return self.live[self.members[viewer.id]].hears(entry)
+
     @property
     def migrations(self) -> list[Migration]:
         """The atomic migrations in progress, each as its source reports it."""
@@ -136,6 +149,25 @@ class ClusterPoll:
     def with_addresses(self, text: str) -> str:
         """Replace node ids with addresses."""
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
+
+
+def poll_from_view(view: Topology, states: InfoByNode, migrations: Sequence[Migration] = ()) -> ClusterPoll:
+    """Build a poll from what a command has read or planned. It has no events, rates or clocks."""
+    members = {}
+    for node in view.nodes:
+        fields = {**states.get(node.id, {}), **node.cluster_info}
+        report = NodeReport(node, fields, time=0, round_trip=0, clock=None, migrations=migrations)
+        members[node.id] = Member(node.entry, node.address, report)
+    for lost in view.unreachable:
+        members[lost.entry.id] = Member(lost.entry, lost.address, None, ConnectionLostError(lost.reason))
+    for entry in (entry for node in view.nodes for entry in node.view):
+        if entry.id not in members and "handshake" not in entry.flags:
+            members[entry.id] = Member(entry, entry.address, None)
+    reference = members[view.nodes[0].id].report
+    assert reference is not None
+    poll = ClusterPoll(reference, list(members.values()), age=0)
+    poll.topology = view
+    return poll
 
 
 def cluster_members(

@@ -134,6 +134,18 @@ class NodeReport:
         sent_ms = self.entries[node_id].ping_sent_ms if node_id in self.entries else 0
         return (self.clock or self.time) - self.round_trip - sent_ms / 1000 if sent_ms else 0
 
+    def hears(self, peer: NodeEntry) -> bool:
+        """Whether this node receives packets from a peer.
+
+        That is so if its pings are answered, or if it does not suspect the peer although a ping has timed
+        out. Only the peer's own packets can prevent that suspicion.
+        """
+        silence = self.ping_wait_seconds(peer.id)
+        if silence <= 0:
+            return peer.is_healthy_peer
+        is_flagged = self.has_flagged(peer.id, ["fail", "fail?", "noaddr"])
+        return silence > self.node_timeout + SILENT_SECONDS and not is_flagged
+
     def gets_no_pong_from(self, node_id: str) -> bool:
         """Whether this node gets no answer from a peer.
 

@@ -21,7 +21,7 @@ from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
-from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
+from shoal.cli.topology.liveness import down_among, refuse_if_running, running_but_unreachable
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import format_ranges
@@ -102,7 +102,7 @@ async def plan_recovery(cluster: Cluster) -> Recovery:
         forgotten |= _lost_quorums(view) | _lost_shards(view)
     elif view.nodes[0].cluster_info.get("cluster_voting", "primaries") != "primaries":
         forgotten |= _lost_quorums(view)
-    return Recovery(successors, sorted(forgotten - _running(view)))
+    return Recovery(successors, sorted(down_among(view, forgotten)))
 
 
 def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
@@ -133,28 +133,19 @@ def _awaited_by_durable_shards(view: Topology, states: InfoByNode) -> set[str]:
     return {node for each in problems if leaderless.isdisjoint(each.nodes) for node in each.lost}
 
 
-def _running(view: Topology) -> set[str]:
-    """Return the nodes that the tool reaches, or that a member is connected to and does not suspect."""
-    entries = (entry for node in view.nodes for entry in node.view)
-    heard = {
-        entry.id for entry in entries if entry.connected and not entry.flags & {"handshake", "fail", "fail?"}
-    }
-    return heard | {node.id for node in view.nodes}
-
-
 def _lost_quorums(view: Topology) -> set[str]:
     """Return the members of each quorum that has lost its majority.
 
     `cluster_voters` elect replicas. `cluster_keepers` save the metadata that fences stale nodes.
     """
-    running = _running(view)
-    groups = (node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers"))
-    return {node for group in groups if not is_majority(frozenset(group), running) for node in group}
+    groups = {node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers")}
+    lost = (group for group in groups if not is_majority(group, group - down_among(view, group)))
+    return set(chain.from_iterable(lost))
 
 
 def _lost_shards(view: Topology) -> set[str]:
     """Return the nodes of the shards whose primary is absent, or has restarted empty and waits."""
-    primaries = absent_owners(view) - _running(view)
+    primaries = set(down_among(view, absent_owners(view)))
     primaries |= {
         node.id
         for node in view.primaries

@@ -44,13 +44,14 @@ class Outage(NamedTuple):
 
 
 async def read_states(cluster: Cluster) -> InfoByNode:
-    """Read the replication state and the conditions of each node that lets this user run INFO."""
+    """Read the replication state, the conditions and the zone of each node that lets this user run INFO."""
     states: dict[str, dict[str, str]] = {}
 
     async def read(node: LiveNode) -> None:
         with suppress(CliError):
             link = cluster.connection(node.id)
             states[node.id] = await read_state(link) | await read_info(link, "reasons")
+            states[node.id] |= await read_info(link, "server")
 
     await for_each(cluster.view.nodes, read)
     return states

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from shoal.cli.console.output import Printer
 from shoal.cli.console.wording import count
@@ -40,22 +40,6 @@ def require_directives(nodes: Sequence[LiveNode]) -> None:
                 f"{node.address} and {first.address} differ in cluster-databases or cluster-sentinel-name; "
                 "give all nodes the same values"
             )
-
-
-def failover_warnings(view: Topology) -> Iterator[str]:
-    """Why a single shard would not replace its primary by itself."""
-    if (primary := view.single_shard) is None:
-        return
-    members = [entry for entry in primary.view if "handshake" not in entry.flags]
-    if not any(entry.primary_id == primary.id for entry in members):
-        yield "This shard has no replica, so nothing can replace its primary."
-    elif len(members) < SAFE_NODES:
-        yield TWO_NODES
-    elif len(view.voter_ids) < SAFE_NODES:
-        yield "Too few nodes vote, so there is no automatic failover. Set cluster-replicas-vote yes on all."
-    for node in view.nodes:
-        if not node.has_single_shard_directive:
-            yield f"{node.address} lacks cluster-single-shard yes, so plain clients cannot use it."
 
 
 def growth_facts(view: Topology) -> list[str]:
