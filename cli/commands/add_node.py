@@ -18,12 +18,12 @@ from shoal.cli.network.client import Client, Credentials
 from shoal.cli.settings.joining import connect_to_new_node, copy_settings
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger
-from shoal.cli.topology.creation import require_empty, wait_for_voters
+from shoal.cli.topology.creation import read_candidate, require_empty, wait_for_voters
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
-from shoal.cli.topology.lost_nodes import has_rejoined
+from shoal.cli.topology.lost_nodes import has_rejoined, is_alone, known_ids
 from shoal.cli.topology.peers import read_peer_address
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe_nodes, print_check
@@ -65,17 +65,18 @@ async def run_add_node(
         view = cluster.view
         await _refuse_swapped(view, link)
         printer.step(f"Adding node {new} to cluster {seed}")
-        health = check_slots(view)
-        print_check(view, health, printer)
+        members = await _without_newcomer(view, link)
+        health = check_slots(members)
+        print_check(members, health, printer)
         require_readable_owners(view)
         if not health.sound:
             raise CliError(
                 "Please fix your cluster problems before adding a node: see the report above, and shoal fix"
             )
-        node = await _read_new_node(view, link)
+        node = await _read_new_node(view, link, as_replica=replica, primary_id=primary_id)
         primary = None
         if replica or primary_id is not None:
-            primary = await _find_primary(cluster, link, node, primary_id, printer)
+            primary = await _find_primary(cluster, link, node, primary_id or node.entry.primary_id, printer)
         if view.single_shard is not None and (primary is not None or node.is_witness):
             require_directives([view.single_shard, node])
         elif has_rejoined(view, node):
@@ -97,7 +98,8 @@ async def run_add_node(
         await _wait_until_joined(cluster, link, node, known, role=None)
         if primary is not None:
             printer.step(f"Configure node as replica of {primary.address}.")
-            expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
+            if node.entry.primary_id != primary.id:  # a second REPLICATE could restart the sync
+                expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
             await _wait_until_joined(cluster, link, node, known, role=primary.id)
         # A node refuses commands for a while after it starts, including keys migrated to it.
         with trio.move_on_after(SERVING_TIMEOUT):
@@ -113,21 +115,55 @@ def _lets_nodes_join(view: Topology) -> bool:
     return view.single_shard is not None or view.nodes[0].is_self_managing
 
 
-async def _read_new_node(view: Topology, link: Client) -> LiveNode:
+async def _without_newcomer(view: Topology, link: Client) -> Topology:
+    """Leave out the new node if it has begun to join, because it may not know all slots yet."""
+    new = await read_candidate(link)
+    if new.entry.ranges or new.id == view.nodes[0].id:
+        return view
+    return replace(view, nodes=tuple(node for node in view.nodes if node.id != new.id))
+
+
+async def _read_new_node(
+    view: Topology, link: Client, *, as_replica: bool, primary_id: str | None
+) -> LiveNode:
     """Read the node to add.
 
-    It must be empty, unless it has already joined this cluster. A node may join by itself at any moment:
-    through its seeds, or in a single shard as a replacement.
+    It must be empty, unless it has already joined this cluster. An interrupted run may have added it. It may
+    also join by itself at any moment: through its seeds, or in a single shard as a replacement.
     """
     try:
         (node,) = await require_empty([link])
     except CliError:
-        if _lets_nodes_join(view) and link.is_usable:
-            with suppress(NotInClusterModeError):
-                if has_rejoined(view, node := await read_node(link)) or _is_spare_of(view, node):
-                    return node
-        raise
+        if not link.is_usable:
+            raise
+        node = await _read_after_first_handshake(link)
+        has_joined_by_itself = has_rejoined(view, node) or _is_spare_of(view, node)
+        if not (has_joined_by_itself or _is_being_added(view, node, as_replica, primary_id)):
+            raise
     return node
+
+
+async def _read_after_first_handshake(link: Client) -> LiveNode:
+    """Read a node. If it has only begun to meet another one, wait until it knows which."""
+    deadline = trio.current_time() + AGREEMENT_TIMEOUT
+    while True:
+        node = await read_node(link)
+        is_meeting = is_alone(node) and len(node.view) > 1
+        if not is_meeting or trio.current_time() >= deadline:
+            return node
+        await trio.sleep(POLL_SECONDS)
+
+
+def _is_being_added(view: Topology, node: LiveNode, as_replica: bool, primary_id: str | None) -> bool:
+    """Whether the node has met this cluster, and has either no role yet or the requested one."""
+    seed = view.nodes[0]
+    if node.id == seed.id or (known_ids(node) - {node.id}).isdisjoint(known_ids(seed)):
+        return False
+    if node.entry.is_primary:
+        return not (node.entry.ranges or node.may_have_keys or view.replicas_of(node.id))
+    if primary_id is not None:
+        return node.entry.primary_id == view.find_primary(primary_id).id
+    return as_replica
 
 
 def _is_spare_of(view: Topology, node: LiveNode) -> bool:

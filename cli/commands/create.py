@@ -2,40 +2,43 @@
 
 from __future__ import annotations
 
+import io
 import time
 from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
 
-import trio
-
+from shoal.cli.commands.add_node import run_add_node
+from shoal.cli.commands.del_node import run_del_node
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.plans import warn_of_new_cluster
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
+from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Credentials, Links, open_links
+from shoal.cli.network.client import Credentials, Links, connected, open_links
 from shoal.cli.repair.reset_seed import refuse_if_still_member
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.creation import all_vote, form_cluster, require_empty
-from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.creation import form_cluster, not_empty_error, read_candidate, require_empty
+from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
+from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.topology.health import check_slots
+from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_formed
 from shoal.cli.topology.peers import read_peer_addresses
+from shoal.cli.topology.planned import new_cluster
 from shoal.cli.topology.progress import Progress
-from shoal.cli.topology.readiness import read_state, wait_until_ready, why_not_ready
-from shoal.cli.topology.rejoin import (
-    are_one_cluster,
-    make_idle_primaries_replicas,
-    read_replacements,
-    reconnect,
-    wait_for_newcomers,
-)
+from shoal.cli.topology.readiness import accepts_commands, read_state, wait_until_ready, why_not_ready
+from shoal.cli.topology.rejoin import make_idle_primaries_replicas, wait_for_nodes
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check
-from shoal.cli.topology.single_shard import DURABLE_WITNESS, TWO_NODES, require_directives
-from shoal.cli.topology.slot_plans import SAFE_PRIMARIES, Shard, plan_cluster
+from shoal.cli.topology.single_shard import DURABLE_WITNESS, require_directives
+from shoal.cli.topology.slot_plans import Shard, plan_cluster
+from shoal.cli.topology.starting_nodes import StartingNodes
 from shoal.cli.topology.views import LiveNode
 from shoal.cli.topology.zones import read_zones
+from shoal.cluster.slot_sets import ALL_SLOTS
 
-REJOIN_TIMEOUT = 30.0
 READY_TIMEOUT = 40.0
 
 
@@ -49,39 +52,35 @@ async def run_create(
     if_needed: bool,
     single_shard: bool = False,
 ) -> int:
-    """Create the cluster. With `if_needed`, accept nodes that already form one, or are rejoining it."""
+    """Create the cluster, or finish what an interrupted run has begun.
+
+    With `if_needed`, wait for nodes that are starting, and accept a cluster that exists if it serves.
+    """
     plan_cluster(addresses, replicas)  # refuse an impossible request before connecting
     started = time.monotonic()
-    async with open_links(addresses, credentials) as links:
-        if if_needed and await _wait_if_created(links, printer):
-            printer.step("These nodes are one cluster already: waiting until it serves...")
-            with trio.move_on_after(REJOIN_TIMEOUT):
-                await reconnect(links)
-        else:
-            shards = await _plan(
-                {address: links[address] for address in addresses},
-                None if single_shard else replicas,
-                printer,
-            )
+    per_primary = None if single_shard else replicas
+    existing = await _find_existing(addresses, per_primary, credentials, printer) if if_needed else None
+    members = addresses
+    if existing is not None:
+        members = await _complete_existing(existing, credentials, printer, yes=yes)
+    async with open_links(members, credentials) as links:
+        if existing is None:
+            shards = await _plan({address: links[address] for address in addresses}, per_primary, printer)
             if not confirm(printer, "Can I set the above configuration?", assume_yes=yes):
                 printer.document({"nodes": []})
                 return 1
             started = time.monotonic()
             printer.step(f"Assigning slots and joining {count(len(addresses), 'node')}...")
             await form_cluster(links, shards, Progress(printer))
-        progress = Progress(printer)
-        with progress.move_on_if_stalled(READY_TIMEOUT) as waiting:
-            await wait_until_ready(links, progress)
-            if single_shard and (idle := await make_idle_primaries_replicas(links)):
-                printer.step(f"Waiting for {', '.join(map(str, idle))}, which joined without a role...")
-                await wait_until_ready(links, progress)
-        reasons = await why_not_ready(addresses, credentials) if waiting.cancelled_caught else []
+        is_ready = await _wait_until_ready(links, printer, single_shard=single_shard)
+    reasons = [] if is_ready else await why_not_ready(members, credentials)
+    seconds = time.monotonic() - started
+
+    async with open_cluster(members[0], credentials) as cluster:
+        is_accepted = existing is not None and await _serves(cluster)
+        report = printer.warning if is_accepted else printer.error
         for reason in reasons:
-            printer.error(
-                f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}"
-            )
-        seconds = time.monotonic() - started
-    async with open_cluster(addresses[0], credentials) as cluster:
+            report(f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}")
         health = check_slots(cluster.view)
         print_check(cluster.view, health, printer)
         if primary := cluster.view.single_shard:
@@ -94,37 +93,132 @@ async def run_create(
         printer.document(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe_nodes(cluster.view)}
         )
-        return 0 if health.sound and not waiting.cancelled_caught else 1
+        return 0 if is_accepted or (health.sound and is_ready) else 1
 
 
-async def _wait_if_created(links: Links, printer: Printer) -> bool:
-    """Whether the nodes are one cluster, after any that have lost their disks have rejoined it."""
-    if await are_one_cluster(links):
-        return True
-    if (replacements := await read_replacements(links)) is None:
-        return False
-    if replacements.member.has_single_shard_directive:
-        for node in replacements.newcomers:
-            printer.step(f"Waiting until {node.address}, which has come back empty, rejoins its shard...")
-    await wait_for_newcomers(links, replacements)
-    return True
+async def _wait_until_ready(links: Links, printer: Printer, *, single_shard: bool) -> bool:
+    """Wait until all these nodes serve. Returns False if they stop making progress."""
+    progress = Progress(printer)
+    with progress.move_on_if_stalled(READY_TIMEOUT) as waiting:
+        await wait_until_ready(links, progress)
+        if single_shard and (idle := await make_idle_primaries_replicas(links)):
+            printer.step(f"Waiting for {', '.join(map(str, idle))}, which joined without a role...")
+            await wait_until_ready(links, progress)
+    return not waiting.cancelled_caught
+
+
+async def _serves(cluster: Cluster) -> bool:
+    """Whether every slot has an owner that accepts commands."""
+    owners = [cluster.connection(node.id) for node in cluster.view.primaries if node.entry.ranges]
+    states = await for_each(owners, read_state)
+    return cluster.view.claimed_bits == ALL_SLOTS and all(map(accepts_commands, states))
+
+
+async def _find_existing(
+    addresses: Sequence[Address], replicas: int | None, credentials: Credentials, printer: Printer
+) -> ExistingCluster | None:
+    """Wait for the nodes, and return their cluster if it exists. Raises CliError if it does not serve."""
+    async with aclosing(StartingNodes(addresses, credentials)) as listed:
+        existing = await wait_for_nodes(listed, printer, partial(_is_unfinished, listed.links, replicas))
+    if existing is None:
+        return None
+    for stranger in existing.strangers:
+        raise not_empty_error(stranger, stranger.keys)
+    seed = existing.view.seed
+    if not existing.serves:
+        names = ", ".join(str(node.address) for node, _ in existing.replacements)
+        problem = f"{names} has not rejoined it" if names else "does not serve"
+        raise CliError(
+            f"the cluster of {seed} exists, but {problem}",
+            [*listed.absent.values(), *existing.advice(), f"See shoal why cluster {seed}"],
+        )
+    printer.step("These nodes are one cluster already: waiting until it serves...")
+    for address, reason in listed.absent.items():
+        printer.warning(f"The cluster serves without {address}: {reason}")
+    return existing
+
+
+async def _complete_existing(
+    existing: ExistingCluster, credentials: Credentials, printer: Printer, *, yes: bool
+) -> list[Address]:
+    """Replace the members that have lost their disks, and warn of other outsiders. Returns the members.
+
+    A single shard and a self-managing cluster replace nodes by themselves.
+    """
+    may_replace = yes and not (existing.is_single_shard or existing.view.nodes[0].is_self_managing)
+    if may_replace and existing.is_settled and existing.replacements:
+        for node, lost in existing.replacements:
+            try:
+                await _replace_lost_node(existing.view.seed, node.address, lost.id, credentials, printer)
+            except CliError as failure:
+                printer.warning(f"{node.address} could not replace node {lost.id}: {failure}")
+        addresses = [node.address for node in (*existing.view.nodes, *existing.outsiders)]
+        async with aclosing(StartingNodes(addresses, credentials)) as listed:
+            existing = find_existing_cluster(await listed.read()) or existing
+    for node in existing.outsiders:
+        printer.warning(f"{node.address} is not a member, and the cluster serves without it.")
+    for line in existing.advice():
+        printer.warning(line)
+    return [node.address for node in existing.view.nodes]
+
+
+async def _replace_lost_node(
+    seed: Address, address: Address, lost_id: str, credentials: Credentials, printer: Printer
+) -> None:
+    """Add an empty node as a replica, and remove its former ID.
+
+    That ID goes last, because it tells the next run that the replacement is unfinished.
+    """
+    printer.step(f"{address} has lost its data. Adding it again, in place of node {lost_id}...")
+    async with open_cluster(seed, credentials) as cluster, connected(address, credentials) as link:
+        node = await read_node(link)
+    view = cluster.view
+    lost = next((entry for entry in view.nodes[0].view if entry.id == lost_id), None)
+    owners = [each.id for each in view.primaries if each.entry.ranges]
+    primary_id = node.entry.primary_id or (lost.primary_id if lost else None)
+    if primary_id not in owners:
+        primary_id = min(owners, key=lambda owner: len(view.replicas_of(owner)), default=None)
+
+    quiet = Printer(as_json=True, out=io.StringIO())
+    if not node.entry.ranges:
+        role = None if node.is_witness else primary_id
+        await run_add_node(address, seed, credentials, quiet, replica=False, primary_id=role)
+    await run_del_node(seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False)
+    for warning in dict.fromkeys(quiet.warnings):
+        printer.warning(warning)
+    printer.warning(f"{address} came back empty, and has replaced node {lost_id}.")
+
+
+async def _choose_shards(links: Links, replicas: int | None, nodes: Sequence[LiveNode]) -> list[Shard]:
+    """Choose the roles. Without a number of replicas, all nodes with data form a single shard."""
+    addresses = [node.address for node in nodes if not node.is_witness]
+    if not addresses:
+        raise CliError("all these nodes are witnesses, which hold no data; add nodes without cluster-witness")
+    zones = await read_zones(list(links.values()))
+    peers = await read_peer_addresses(links.values(), may_have_moved=True)
+    hosts = {address: peer.ip for address, peer in peers.items()}
+    return plan_cluster(addresses, len(addresses) - 1 if replicas is None else replicas, zones, hosts)
+
+
+async def _is_unfinished(links: Links, replicas: int | None, nodes: Sequence[LiveNode]) -> bool:
+    return is_partly_formed(nodes, await _choose_shards(links, replicas, nodes))
 
 
 async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Shard]:
-    """Choose and show the roles. Without a number of replicas, all nodes with data form a single shard."""
-    nodes = await require_empty(list(links.values()))
-    await _refuse_former_members(nodes, links, printer)
+    """Choose and show the roles. Raises CliError unless the nodes are empty, or on their way to them."""
+    nodes = await for_each(list(links.values()), read_candidate)
+    shards = await _choose_shards(links, replicas, nodes)
+    if is_partly_formed(nodes, shards):
+        printer.step("An earlier run was interrupted. Finishing its work...")
+    else:
+        _refuse_used_epochs(await require_empty(list(links.values())))
+    if not has_initial_epochs(nodes):  # otherwise the earlier run has checked this
+        await for_each(nodes, lambda node: refuse_if_still_member(node, links[node.address], printer))
     members = [node for node in nodes if not node.is_witness]
     witnesses = [node for node in nodes if node.is_witness]
-    if not members:
-        raise CliError("all these nodes are witnesses, which hold no data; add nodes without cluster-witness")
     if replicas is None:
         require_directives([*members, *witnesses])
     zones = await read_zones(list(links.values()))
-    addresses = [node.address for node in members]
-    peers = await read_peer_addresses(links.values())
-    hosts = {address: peer.ip for address, peer in peers.items()}
-    shards = plan_cluster(addresses, len(members) - 1 if replicas is None else replicas, zones, hosts)
     _show_shards(shards, printer)
     for node in witnesses:
         printer.line(f"Adding witness {node.address}")
@@ -132,27 +226,20 @@ async def _plan(links: Links, replicas: int | None, printer: Printer) -> list[Sh
         taken = [zones[address] for address in (shard.primary, *shard.replicas) if address in zones]
         if len(set(taken)) < len(taken):
             printer.warning(f"Some nodes in the shard of {shard.primary} are in the same zone")
-    if replicas is None and len(nodes) == len(members) == 2:
-        printer.warning(TWO_NODES)
-    elif len(shards) < SAFE_PRIMARIES and not all_vote(nodes):
-        printer.warning(
-            f"{count(len(shards), 'primary')} cannot outvote a failed one: there will be no automatic "
-            f"failover with fewer than {SAFE_PRIMARIES}."
-        )
-    if witnesses and len(members) == 2 and needed_replicas(await read_state(links[addresses[0]])):
+    warn_of_new_cluster(new_cluster(nodes, shards), printer)
+    if witnesses and len(members) == 2 and needed_replicas(await read_state(links[members[0].address])):
         printer.warning(DURABLE_WITNESS)
     return shards
 
 
-async def _refuse_former_members(nodes: Sequence[LiveNode], links: Links, printer: Printer) -> None:
-    """Raise CliError if a node cannot take a new config epoch, or would take its former cluster's slots."""
+def _refuse_used_epochs(nodes: Sequence[LiveNode]) -> None:
+    """Raise CliError if a node cannot take a new config epoch."""
     for node in nodes:
         if node.entry.config_epoch:
             raise CliError(
                 f"Node {node.address} has been used before: its config epoch is already non-zero.",
                 ["Send it CLUSTER RESET HARD, and run this again."],
             )
-    await for_each(nodes, lambda node: refuse_if_still_member(node, links[node.address], printer))
 
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:

@@ -47,21 +47,34 @@ async def _read_once_loaded(link: Client) -> LiveNode:
     return node
 
 
+def standalone_error(problem: NotInClusterModeError) -> CliError:
+    return CliError(str(problem), _STANDALONE_ADVICE)
+
+
+async def read_candidate(link: Client) -> LiveNode:
+    """Read a node that is to join a cluster. Raises CliError if it is not in cluster mode."""
+    try:
+        return await _read_once_loaded(link)
+    except NotInClusterModeError as problem:
+        raise standalone_error(problem) from problem
+
+
+def not_empty_error(node: LiveNode, keys: int) -> CliError:
+    return CliError(
+        f"Node {node.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
+        f"{count(node.slot_count, 'slot')} and holds {count(keys, 'key')}. Give an unused node, "
+        "such as one started in an empty folder. To add nodes to a cluster, use shoal add-node."
+    )
+
+
 async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
     """Read the nodes. Raise unless each is in cluster mode, knows no other node and holds no key."""
 
     async def inspect(link: Client) -> LiveNode:
-        try:
-            node = await _read_once_loaded(link)
-        except NotInClusterModeError as problem:
-            raise CliError(str(problem), _STANDALONE_ADVICE) from problem
+        node = await read_candidate(link)
         keys = await total_keys(link, node)
         if len(node.view) > 1 or keys or node.entry.ranges:
-            raise CliError(
-                f"Node {link.address} is not empty: it knows {count(len(node.view) - 1, 'other node')}, owns "
-                f"{count(node.slot_count, 'slot')} and holds {count(keys, 'key')}. Give an unused node, "
-                "such as one started in an empty folder. To add nodes to a cluster, use shoal add-node."
-            )
+            raise not_empty_error(node, keys)
         return node
 
     nodes = await for_each(links, inspect)
@@ -76,13 +89,21 @@ async def require_empty(links: Sequence[Client]) -> list[LiveNode]:
 async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress | None = None) -> None:
     """Join empty nodes into one cluster. Returns when all nodes agree on slots, roles and voters.
 
-    A node that is in no shard, such as a witness, only joins.
+    A node that is in no shard, such as a witness, only joins. Steps that an interrupted run has taken are
+    skipped. partial_clusters.py relies on their order.
     """
     order = [address for shard in shards for address in (shard.primary, *shard.replicas)]
     order += [address for address in links if address not in order]
-    await _assign_slots_and_epochs(links, shards, order)
     nodes = dict(zip(order, await for_each([links[address] for address in order], read_node), strict=True))
-    primaries = {replica: nodes[shard.primary].id for shard in shards for replica in shard.replicas}
+    await _assign_epochs(links, list(nodes.values()))
+    unassigned = [shard for shard in shards if not nodes[shard.primary].entry.ranges]
+    await for_each(unassigned, lambda shard: _add_slots(links[shard.primary], shard.first, shard.last))
+    primaries = {
+        replica: nodes[shard.primary].id
+        for shard in shards
+        for replica in shard.replicas
+        if nodes[replica].entry.is_primary
+    }
     progress = progress or Progress()
     hubs = await _choose_hubs(links, list(nodes.values()))
     peers = await read_peer_addresses(links[hub.address] for hub in hubs)
@@ -99,22 +120,20 @@ async def form_cluster(links: Links, shards: Sequence[Shard], progress: Progress
         )
 
 
-async def _assign_slots_and_epochs(links: Links, shards: Sequence[Shard], order: Sequence[Address]) -> None:
-    """Assign slots to the primaries and a distinct config epoch to every node.
+async def _assign_epochs(links: Links, nodes: Sequence[LiveNode]) -> None:
+    """Assign a distinct config epoch to every node that has none.
 
     Otherwise all nodes would start at epoch 0 and have to resolve the collisions one by one.
     """
-    ranges = {shard.primary: (shard.first, shard.last) for shard in shards}
+    unused = set(range(1, len(nodes) + 1)) - {node.entry.config_epoch for node in nodes}
+    addresses = [node.address for node in nodes if node.entry.is_primary and not node.entry.config_epoch]
+    epochs = dict(zip(addresses, sorted(unused), strict=False))
 
     async def assign(address: Address) -> None:
-        link = links[address]
-        if address in ranges:
-            await _add_slots(link, *ranges[address])
-        epoch = order.index(address) + 1
-        (reply,) = await link.call_many([("CLUSTER", "SET-CONFIG-EPOCH", epoch)])
+        (reply,) = await links[address].call_many([("CLUSTER", "SET-CONFIG-EPOCH", epochs[address])])
         expect_ok(reply, f"setting the config epoch of {address}")
 
-    await for_each(order, assign)
+    await for_each(addresses, assign)
 
 
 async def _add_slots(link: Client, first: int, last: int) -> None:
@@ -171,6 +190,10 @@ async def _attach_replicas(
     links: Links, views: Views, primaries: Mapping[Address, str]
 ) -> dict[Address, str]:
     """Send CLUSTER REPLICATE to each replica that knows its primary. Return the entries of the others."""
+    if not all(
+        any(entry.is_addressable and not entry.is_myself for entry in view) for view in views.values()
+    ):
+        return dict(primaries)  # after an interruption, a node that is still alone would seem removed
     ready = [each for each in primaries if any(entry.id == primaries[each] for entry in views[each])]
     await for_each(ready, lambda replica: links[replica].call("CLUSTER", "REPLICATE", primaries[replica]))
     return {replica: primary for replica, primary in primaries.items() if replica not in ready}

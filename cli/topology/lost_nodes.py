@@ -2,65 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator
 
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 
 
-@dataclass(frozen=True, slots=True)
-class Replacements:
-    """A cluster in which empty `newcomers` have replaced the `missing` members, as after a lost disk."""
-
-    member: LiveNode
-    newcomers: Sequence[LiveNode]
-    missing: Sequence[NodeEntry]
-
-    def advice(self) -> list[str]:
-        """Return the manual steps that add the empty nodes and remove the lost ones."""
-        seed = self.member.address
-        lines = [_takeover_advice(entry) for entry in self.missing if entry.ranges]
-        for node in self.newcomers:
-            if obstacle := node.cluster_info.get("cluster_rejoin_obstacle"):
-                lines.append(f"{node.address} refuses to rejoin: {obstacle}.")
-            role = "" if node.is_witness else " --replica"
-            lines.append(f"Add the empty node: shoal add-node {node.address} {seed}{role}")
-        lines += [f"Then remove the lost one: shoal del-node {seed} {entry.id}" for entry in self.missing]
-        return lines
-
-
-def find_replacements(nodes: Sequence[LiveNode]) -> Replacements | None:
-    """Recognize one cluster in which some nodes have lost their disks. Return None for anything else.
-
-    A node that has begun to rejoin is no longer empty, and may not know all members yet.
-    """
-    member = min(nodes, key=lambda node: (-len(_known_ids(node)), str(node.address)))
-    known = _known_ids(member)
-    given = {node.id for node in nodes}
-    newcomers = [node for node in nodes if node.id not in known]
-    missing = [entry for entry in member.view if entry.id in known - given]
-    is_related = all(_is_empty(node) or _known_ids(node) & known for node in newcomers)
-    is_cluster = len(known) > 1
-    each_replaces_one = len(newcomers) <= len(missing)
-    # In a single shard, an empty node may have rejoined by itself so far that `member` knows it.
-    may_be_rejoining = bool(newcomers) or member.has_single_shard_directive
-    if is_cluster and is_related and each_replaces_one and may_be_rejoining:
-        return Replacements(member, newcomers, missing)
-    return None
-
-
-def _known_ids(node: LiveNode) -> set[str]:
+def known_ids(node: LiveNode) -> set[str]:
+    """Return the IDs of a node and of the peers that it has met."""
     return {entry.id for entry in node.view if "handshake" not in entry.flags}
 
 
-def _is_empty(node: LiveNode) -> bool:
-    return len(_known_ids(node)) == 1 and not (node.keys or node.entry.ranges)
+def is_alone(node: LiveNode) -> bool:
+    return len(known_ids(node)) == 1
+
+
+def is_former_identity(entry: NodeEntry, node: LiveNode, view: Topology) -> bool:
+    """Whether a member that is down was this node, before it lost its disk.
+
+    The node then has that member's host name and port, or its peers have found it at that member's address.
+    An address alone does not count between different host names, because containers swap addresses.
+    """
+    if entry.id == node.id or entry.hostname != node.entry.hostname:
+        return False
+    if entry.hostname and entry.port == node.entry.port:
+        return True
+    lists = (member.cluster_info.get("cluster_replaced_nodes", "") for member in view.nodes)
+    return any(f"{entry.id}={node.id}" in each for each in lists)
 
 
 def has_rejoined(view: Topology, node: LiveNode) -> bool:
     """Whether `node` is a replica or a witness of this single shard already, or is about to be one."""
     primary = view.single_shard
-    if primary is None or primary.id not in _known_ids(node):
+    if primary is None or primary.id not in known_ids(node):
         return False
     return node.is_witness or node.entry.primary_id == primary.id
 
@@ -69,7 +42,7 @@ def lost_node_warnings(view: Topology) -> Iterator[str]:
     """Yield a warning with advice for each node whose address another node has taken."""
     for entry in view.displaced:
         if entry.ranges:
-            advice = _takeover_advice(entry)
+            advice = takeover_advice(entry)
         elif any(node.is_self_managing for node in view.nodes):
             advice = (
                 f"The cluster forgets it once it is replaced. If that stalls: shoal why cluster {view.seed}"
@@ -84,7 +57,7 @@ def lost_node_warnings(view: Topology) -> Iterator[str]:
         yield f"Node {entry.id} is lost: another node has taken its address. {advice}"
 
 
-def _takeover_advice(entry: NodeEntry) -> str:
+def takeover_advice(entry: NodeEntry) -> str:
     return (
         f"The slots of {entry.id[:8]} need a new primary. If no majority is left to elect one, send "
         "CLUSTER FAILOVER TAKEOVER to its most recent replica."

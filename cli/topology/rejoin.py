@@ -2,55 +2,90 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
-from shoal.cli.errors import CliError
+from shoal.cli.console.output import Printer
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Links
-from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import read_node
-from shoal.cli.topology.lost_nodes import Replacements, find_replacements
+from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.topology.peers import read_peer_addresses
+from shoal.cli.topology.starting_nodes import StartingNodes
 from shoal.cli.topology.views import LiveNode, Topology
 
-NEWCOMER_TIMEOUT = 60.0
+START_TIMEOUT = 60.0
 """At the default node timeout, a failover alone can take half of this."""
-_NEWCOMER_POLL_SECONDS = 0.25
+_GRACE_SECONDS = 5.0
+"""How long to wait for a late node, or for news of a lost one, although the cluster serves."""
+_FIRST_POLL_SECONDS = 0.2
+_MAX_POLL_SECONDS = 1.0
 _REPEAT_MEET_SECONDS = 1.0
 
 
-async def are_one_cluster(links: Links) -> bool:
-    """Whether every node knows all the others by id, at any address."""
-    nodes = await for_each(list(links.values()), read_node)
-    everyone = {node.id for node in nodes}
-    return len(nodes) > 1 and all(everyone <= {entry.id for entry in node.view} for node in nodes)
+async def wait_for_nodes(
+    listed: StartingNodes, printer: Printer, is_unfinished: Callable[[Sequence[LiveNode]], Awaitable[bool]]
+) -> ExistingCluster | None:
+    """Wait until the nodes have started, and any cluster of theirs has settled. Returns that cluster.
 
-
-async def read_replacements(links: Links) -> Replacements | None:
-    """Find out whether these nodes are one cluster in which some have come back empty."""
-    return find_replacements(await for_each(list(links.values()), read_node))
-
-
-async def wait_for_newcomers(links: Links, replacements: Replacements) -> None:
-    """Wait until the empty nodes have rejoined their single shard. In other clusters, that is up to the user.
-
-    The members may have to be reconnected first. The empty nodes get no MEET: they decide by themselves.
+    None means that all nodes answer, and have yet to become a cluster. After the timeout, a cluster is
+    returned even if it does not serve. Members are reconnected meanwhile. Other nodes get no MEET.
     """
-    timeout = NEWCOMER_TIMEOUT if replacements.member.has_single_shard_directive else 0
-    deadline = trio.current_time() + timeout
+    started = trio.current_time()
+    deadline = started + START_TIMEOUT
     last_met: dict[tuple[Address, Address], float] = {}
-    while not await are_one_cluster(links):
-        if trio.current_time() >= deadline:
-            replacements = await read_replacements(links) or replacements
-            names = ", ".join(str(node.address) for node in replacements.newcomers) or "a node"
-            raise CliError(
-                f"the cluster of {replacements.member.address} exists, but {names} has not rejoined it",
-                replacements.advice(),
+    announced: set[Address] = set()
+    while True:
+        nodes = await listed.read()
+        existing = find_existing_cluster(nodes)
+        waited = trio.current_time() - started
+        if listed.is_any_loading:
+            deadline = trio.current_time() + START_TIMEOUT
+        is_overdue = trio.current_time() >= deadline
+        is_connected = existing is None or await _reconnect(listed.links, existing, last_met)
+        if not listed.absent and (existing is None or await is_unfinished(nodes)):
+            if is_connected or is_overdue:
+                return None
+        elif existing is not None:
+            is_hopeless = (
+                is_overdue or existing.has_lost_a_shard or (existing.strangers and not listed.absent)
             )
-        await _meet_disconnected(links, last_met)
-        await trio.sleep(_NEWCOMER_POLL_SECONDS)
+            may_change = (listed.absent or existing.may_have_unnoticed_losses) and waited < _GRACE_SECONDS
+            if is_hopeless or (is_connected and existing.is_settled and not may_change):
+                return existing
+        elif is_overdue:
+            first, *others = listed.absent.values()
+            raise CliError(first, [*others, f"Not all nodes have started within {START_TIMEOUT:g} seconds."])
+
+        for address, text in _describe_waits(listed, existing).items():
+            if address not in announced:
+                announced.add(address)
+                printer.step(text)
+        await trio.sleep(min(_FIRST_POLL_SECONDS + waited / 10, _MAX_POLL_SECONDS))
+
+
+async def _reconnect(
+    links: Links, existing: ExistingCluster, last_met: dict[tuple[Address, Address], float]
+) -> bool:
+    """Help the members find each other. Returns whether they have."""
+    members = {node.address: links[node.address] for node in existing.view.nodes}
+    try:
+        return not await _meet_disconnected(members, last_met)
+    except ConnectionLostError:
+        return False  # the next read finds out which node has gone
+
+
+def _describe_waits(listed: StartingNodes, existing: ExistingCluster | None) -> dict[Address, str]:
+    waits = {address: f"Waiting for {address}: {reason}" for address, reason in listed.absent.items()}
+    if existing is not None and existing.is_single_shard and existing.down:
+        for node in existing.outsiders:
+            waits[node.address] = (
+                f"Waiting until {node.address}, which has come back empty, rejoins its shard..."
+            )
+    return waits
 
 
 async def make_idle_primaries_replicas(links: Links) -> list[Address]:
@@ -68,8 +103,8 @@ async def make_idle_primaries_replicas(links: Links) -> list[Address]:
     return idle
 
 
-async def reconnect(links: Links) -> None:
-    """Send CLUSTER MEET until all nodes are connected to each other. The caller sets the timeout.
+async def _meet_disconnected(links: Links, last_met: dict[tuple[Address, Address], float]) -> bool:
+    """Send a rate-limited MEET for each disconnected pair of nodes. Return whether there is any.
 
     A node looks for its peers at their last known addresses. If one node moves, it contacts the others. If
     all move at once, as containers do, none can find another and the cluster stays down.
@@ -77,13 +112,6 @@ async def reconnect(links: Links) -> None:
     A MEET with a known node updates that node's address. The receiver also learns its own address and the
     sender's.
     """
-    last_met: dict[tuple[Address, Address], float] = {}
-    while await _meet_disconnected(links, last_met):  # noqa: ASYNC110
-        await trio.sleep(POLL_SECONDS)
-
-
-async def _meet_disconnected(links: Links, last_met: dict[tuple[Address, Address], float]) -> bool:
-    """Send a rate-limited MEET for each disconnected pair of nodes. Return whether there is any."""
     nodes = dict(zip(links, await for_each(list(links.values()), read_node), strict=True))
     disconnected = find_disconnected(nodes)
     now = trio.current_time()

@@ -83,9 +83,10 @@ def test_create_if_needed_reconnects_nodes_after_all_addresses_changed(nodes: No
 
 def test_create_if_needed_refuses_nodes_of_different_clusters(cluster: list[str], nodes: Nodes) -> None:
     stranger = nodes.start(1)
+    ask(stranger[0], "CLUSTER ADDSLOTSRANGE", 0, 16383)
     refused = shoal("create", *cluster, *stranger, "--yes", "--if-needed")
     assert refused.status == 1
-    assert "is not empty" in refused.err
+    assert f"{stranger[0]} is not empty" in refused.err
 
 
 def test_check_shows_open_slots_as_ranges_on_a_terminal_and_names_the_remedy(cluster: list[str]) -> None:

@@ -26,6 +26,10 @@ _READS = {
 }
 
 
+def address(node: Node) -> str:
+    return "{}:{}".format(*node.address)
+
+
 @dataclass(frozen=True)
 class Invocation:
     """The command line `shoal COMMAND FIRST ARGUMENTS`, and the cluster on which it runs."""

@@ -19,6 +19,13 @@ def create(cluster: Cluster, *options: str) -> int:
     return run_tool(cluster, "create", *map(address, cluster.alive[1:]), "--yes", *options)[0]
 
 
+def warnings(cluster: Cluster, *options: str) -> str:
+    """Without --yes, the command replaces no node."""
+    status, report = run_tool(cluster, "create", *map(address, cluster.alive[1:]), "--if-needed", *options)
+    assert status == 0
+    return "\n".join(report["warnings"])
+
+
 def refusal(cluster: Cluster, *options: str) -> str:
     with pytest.raises((CliError, ExceptionGroup)) as caught:
         create(cluster, *options)
@@ -52,7 +59,7 @@ def test_create_if_needed_gives_a_role_to_a_node_that_a_late_meet_has_reached(lo
 def test_create_says_why_a_node_does_not_rejoin() -> None:
     shard = LosingShard()
     new = shard.wipe(shard.nodes[1], cluster_databases=2)
-    assert f"{address(new)} refuses to rejoin: it needs cluster-databases 4" in refusal(shard, "--if-needed")
+    assert f"{address(new)} refuses to rejoin: it needs cluster-databases 4" in warnings(shard)
     assert "is not empty" in refusal(shard, "--single-shard")
 
 
@@ -96,7 +103,7 @@ def test_the_advice_for_several_shards_works() -> None:
         f"shoal add-node {address(new)} {address(seed)} --replica",
         f"del-node {address(seed)} {lost.id}",
     )
-    text = refusal(cluster, "--replicas", "1", "--if-needed")
+    text = warnings(cluster, "--replicas", "1")
     assert add in text and remove in text
     status, report = run_tool(cluster, "check")
     assert status == 0 and [remove in line and "is lost" in line for line in report["availability"]] == [True]

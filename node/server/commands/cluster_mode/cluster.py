@@ -56,6 +56,9 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if cluster.view.recent_offset and not server.replication.history.offset:
         text += b"cluster_saved_offset:%d\r\n" % cluster.view.recent_offset
+    if replaced := [node for node in cluster.view.others() if node.noaddr and node.taken_by]:
+        pairs = ",".join(f"{node.id}={node.taken_by}" for node in replaced)
+        text += _info_lines({"cluster_replaced_nodes": pairs})
     if server.config.cluster_whole_databases:
         text += b"cluster_whole_databases:1\r\n"
     if server.config.cluster_single_shard:
@@ -106,7 +109,7 @@ def cluster_nodes(session: ServerSession) -> Reply:
 
 
 def cluster_peers(session: ServerSession) -> Reply:
-    return _nodes_report(cluster_of(session), Addressing(tls=session.client.is_tls))
+    return _nodes_report(cluster_of(session), Addressing(tls=session.server.config.tls_cluster))
 
 
 def _nodes_report(cluster: ClusterMode, addressing: Addressing) -> Reply:

@@ -1,0 +1,148 @@
+"""`shoal create` after an interruption, and with --if-needed on a cluster that has changed since."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from shoal.cli.errors import CliError
+from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import Node
+from tests.sim.nodes.tool import run_tool
+from tests.sim.reruns.harness import Invocation, address, check_converges, end_state
+
+KEY = tag_of(0)
+
+
+def create(cluster: Cluster, *options: object) -> Invocation:
+    first, *others = cluster.nodes
+    return Invocation(cluster, "create", [*map(address, others), *options, "--yes", "--if-needed"], first)
+
+
+def empty_nodes(count: int, **directives: object) -> Cluster:
+    cluster = Cluster(0, (), **directives)
+    for number in range(count):
+        cluster.add_node(f"10.0.0.{number}")
+    return cluster
+
+
+def wipe(node: Node) -> None:
+    node.kill()
+    node.storage.files.clear()
+    node.start()
+
+
+def replica_count(cluster: Cluster) -> int:
+    return sum(node.view.myself.is_replica for node in cluster.alive)
+
+
+def test_create_converges():
+    assert replica_count(check_converges(lambda: create(empty_nodes(4), "--replicas", 1))) == 2
+
+
+def test_the_creation_of_a_single_shard_converges():
+    cluster = check_converges(
+        lambda: create(
+            empty_nodes(3, cluster_single_shard=True, cluster_replicas_vote=True), "--single-shard"
+        ),
+        pauses_ms=(3000,),
+    )
+    assert replica_count(cluster) == 2
+
+
+def test_create_resumes_without_if_needed_and_keeps_what_clients_have_written():
+    cluster = empty_nodes(2)
+    command = create(cluster, "--replicas", 1)
+    command = replace(command, arguments=command.arguments[:-1])
+    command.kill_at(3)
+    cluster.run(3000)
+    cluster.ask(cluster.nodes[0], "SET", KEY, 1)
+    with pytest.raises(CliError, match="is not empty"):
+        run_tool(cluster, "create", address(cluster.nodes[1]), "--yes")  # another plan
+    command.run()
+    assert cluster.ask(cluster.nodes[1], "DBSIZE") == 1
+
+
+@pytest.mark.parametrize("then", ["nothing", "add-node"])
+def test_a_removed_replica_is_not_made_one_again(then):
+    cluster = empty_nodes(4)
+    command = create(cluster, "--replicas", 1)
+    command.run()
+    removed = cluster.nodes[-1]
+    Invocation(cluster, "del-node", [removed.id]).run()
+    if then == "add-node":
+        wipe(removed)
+        Invocation(cluster, "add-node", [address(cluster.nodes[0])], removed).run()
+    cluster.run(2000)
+    before = end_state(cluster)
+    warnings = str(command.run()["warnings"])
+    assert (f"{address(removed)} is not a member" in warnings) == (then == "nothing")
+    assert end_state(cluster) == before
+
+
+@pytest.mark.parametrize("member", [0, 1], ids=["primary", "replica"])
+def test_the_replacement_of_a_node_without_its_disk_converges(member):
+    def prepare():
+        cluster = Cluster(0, (1, 0, 0))
+        cluster.ask_all(cluster.nodes[0], [("SET", KEY, 1), ("WAIT", 1, 0)])
+        wipe(cluster.nodes[member])
+        return create(cluster)
+
+    cluster = check_converges(prepare)
+    assert cluster.ask(cluster.nodes[member], "DBSIZE") == 1
+    assert all(len(node.view.nodes) == 4 for node in cluster.nodes)
+
+
+def test_members_that_are_unlisted_or_only_stopped_are_not_called_lost():
+    cluster = Cluster(0, (2, 0, 0))
+    _, wiped, stopped, *_ = cluster.nodes
+    lost_id = wiped.id
+    wipe(wiped)
+    stopped.kill()
+    report = Invocation(cluster, "create", [address(wiped), address(stopped), "--if-needed"]).run()
+    assert [line[-40:] for line in report["warnings"] if "del-node" in line or "TAKEOVER" in line] == [
+        lost_id
+    ]
+    assert f"serves without {address(stopped)}" in report["warnings"][0]
+
+
+def test_the_first_listed_node_may_be_down():
+    cluster = Cluster(0, (1, 0, 0))
+    cluster.nodes[0].kill()
+    create(cluster).run()
+    assert cluster.ask(cluster.nodes[1], "INCR", KEY) == 1
+
+
+def test_a_lost_shard_fails_at_once_and_its_advice_works():
+    cluster = Cluster(0, (0, 0, 0))
+    wipe(cluster.nodes[2])
+    started_ms = cluster.scheduler.now
+    with pytest.raises(CliError, match="has not rejoined") as caught:
+        create(cluster).run()
+    assert cluster.scheduler.now - started_ms < 5000
+    command, _, option = caught.value.details[0].partition(": shoal ")[2].split()
+    Invocation(cluster, command, [option, "--yes"]).run()
+    create(cluster).run()
+
+
+def test_create_waits_for_a_late_node_but_not_for_ever():
+    cluster = empty_nodes(2)
+    first, late = cluster.nodes
+    late.kill()
+    with pytest.raises(CliError, match=address(late)):
+        create(cluster).run()
+    assert not first.view.myself.owns_slots
+    cluster.scheduler.after(20_000, late.start)
+    create(cluster).run()
+    assert late.view.myself.owns_slots
+
+
+def test_a_refused_login_is_not_retried():
+    cluster = empty_nodes(2)
+    cluster.nodes[0].kill()
+    cluster.ask(cluster.nodes[1], "CONFIG", "SET", "requirepass", "secret")
+    started_ms = cluster.scheduler.now
+    with pytest.raises(CliError, match="wants a password"):
+        create(cluster).run()
+    assert cluster.scheduler.now - started_ms < 2000
