@@ -36,7 +36,7 @@ from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import forgetting, links
+from shoal.cluster.membership import forgetting, links, removal
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
@@ -95,6 +95,8 @@ def _execute(context: MachineContext, request: AdminRequest) -> str:
             _replicate(context, node_id)
         case Failover(mode):
             _failover(context, mode)
+        case Reset(redirects=True):
+            _decommission(context)
         case Reset(hard):
             _reset(context, hard=hard)
         case BumpEpoch():
@@ -182,6 +184,8 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     reconfiguration.reset(context)
     newcomer.reset(context)
     join.reset(context, hard=hard)
+    view.former_cluster = None
+    view.forgotten_nodes.clear()
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = False
@@ -195,6 +199,24 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
         context.log(Level.NOTICE, f"Node hard reset, now I'm {me.id}")
     context.changed()
     context.persist(fsync=True)
+
+
+def _decommission(context: MachineContext) -> None:
+    """Reset this node, but keep redirecting its clients, and join no cluster without an operator.
+
+    The node takes a new ID. So the ban of CLUSTER FORGET does not stop an operator from adding it again, and
+    a peer that has missed the removal cannot bring it back.
+    """
+    view = context.view
+    if view.former_cluster is not None:
+        return
+    remaining = removal.remaining_cluster(view)
+    former_self = removal.detached_copy(context.myself)
+    _reset(context, hard=True)
+    view.former_cluster = remaining
+    view.forgotten_nodes.append(former_self)
+    if context.settings.seeds:
+        view.was_reset = True
 
 
 # Slots

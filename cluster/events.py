@@ -371,9 +371,11 @@ class ReplacePrimary:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """CLUSTER RESET [HARD|SOFT]."""
+    """CLUSTER RESET [HARD|SOFT|REDIRECT]."""
 
     hard: bool = False
+    redirects: bool = False
+    """Whether clients are still sent to the cluster afterwards. Such a reset is always hard."""
 
 
 @dataclass(frozen=True, slots=True)

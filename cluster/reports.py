@@ -73,6 +73,12 @@ def cluster_replicas(
     return [node_line(view, replica, addressing).encode("ascii") for replica in primary.replicas]
 
 
+def cluster_forgotten(view: ClusterView, addressing: Addressing) -> list[Value]:
+    """CLUSTER FORGOTTEN: a line for each of the latest forgotten nodes that has not returned."""
+    nodes = {node.id: node for node in view.forgotten_nodes if node.id not in view.nodes}
+    return [node_line(view, node, addressing).encode("ascii") for node in nodes.values()]
+
+
 def node_line(view: ClusterView, node: Node, addressing: Addressing = PEER_ADDRESSING) -> str:
     """One line of CLUSTER NODES. A replica is shown with its primary's config epoch."""
     address = f"{addressing.ip(node)}:{addressing.port(node)}@{node.bus_port}"
@@ -95,7 +101,7 @@ def cluster_slots(view: ClusterView, addressing: Addressing) -> list[Value]:
     """CLUSTER SLOTS: first, last, the primary, then the replicas that have data and are not failed."""
     described: dict[str, list[Value]] = {}
     ranges: list[Value] = []
-    for first, last, owner in _owned_ranges(view):
+    for first, last, owner in _owned_ranges(view.former_cluster or view):
         if owner.id not in described:
             members = [owner, *filter(_has_data, _replicas_of(owner))]
             described[owner.id] = [_slots_entry(node, addressing) for node in members]
@@ -136,7 +142,8 @@ def cluster_shards(view: ClusterView, addressing: Addressing) -> list[Value]:
 
     A failed primary that was replaced stays in its shard, after the other nodes.
     """
-    shards = {node: [node, *_replicas_of(node)] for node in view.nodes.values() if node.is_primary}
+    nodes = (view.former_cluster or view).nodes.values()
+    shards = {node: [node, *_replicas_of(node)] for node in nodes if node.is_primary}
     owners = {node.shard_id: node for node in shards if node.slot_count and node.shard_id}
     for node in list(shards):
         if node.is_failing and not node.slot_count and node.shard_id in owners:

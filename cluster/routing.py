@@ -125,7 +125,7 @@ def route(
     slot = key_slot(keys[0])
     owner = view.slot_owner[slot]
     if owner is None:
-        return Refusal.UNBOUND
+        return _route_unbound(slot, view)
     if not request.may_span_slots and spans_slots(keys):
         return Refusal.CROSS_SLOT
     migrating_to, is_importing = _open_slot(slot, owner, request, view)
@@ -145,6 +145,12 @@ def route(
     if owner is view.myself or _replica_may_serve(request, owner, view):
         return SERVE
     return Moved(slot, owner)
+
+
+def _route_unbound(slot: int, view: ClusterView) -> Decision:
+    """Route a slot that has no owner. A removed node redirects to the last owner that it knew."""
+    owner = None if view.former_cluster is None else view.former_cluster.slot_owner[slot]
+    return Refusal.UNBOUND if owner is None else Moved(slot, owner)
 
 
 def _route_home(slot: int, request: Request, view: ClusterView, settings: RoutingSettings) -> Decision:
@@ -170,9 +176,11 @@ def route_blocked(
     Call this after every topology change. While the cluster is down, all blocked clients get an error even if
     reads are allowed, because the write they wait for may never come.
     """
+    slot = key_slot(key) if home_slot is None else home_slot
+    if view.former_cluster is not None:
+        return _route_unbound(slot, view)
     if not view.state_ok:
         return Refusal.DOWN
-    slot = key_slot(key) if home_slot is None else home_slot
     owner = view.slot_owner[slot]
     if owner is view.myself or (slot in view.importing and home_slot is None):
         return SERVE

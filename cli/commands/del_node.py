@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
+from typing import TypeGuard
 
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.wording import count
@@ -10,13 +12,14 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
-from shoal.cli.migration.preparation import require_movable
+from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Credentials
+from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.conditions import reported_conditions
 from shoal.cli.topology.databases import moving_databases
-from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
+from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
+from shoal.cli.topology.former_members import AlreadyReset, find_former_member
 from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.migrations import running_migrations
@@ -43,22 +46,20 @@ async def run_del_node(
     yes: bool,
     force: bool = False,
 ) -> int:
-    """Drain the node, reassign its replicas, make all other nodes forget it, and reset it."""
+    """Drain the node, reassign its replicas, make all other nodes forget it, and reset it.
+
+    If an earlier run was interrupted, this one takes the remaining steps.
+    """
     async with open_cluster(seed, credentials) as cluster:
-        view = cluster.view
         printer.step(f"Removing node {node_id} from cluster {seed}")
-        node = view.find_member(node_id)
+        node = await _find_node(cluster, node_id)
         if isinstance(node, Unreachable):
             _check_can_forget(cluster, node)
             if not force:
                 await _check_owes_nothing(cluster, node)
-            if dry_run:
-                return report_dry_run([], printer)
-            await _forget_unreachable(cluster, node, printer)
-            return 0
-        moves = await _plan_drain(cluster, node, printer) if node.entry.ranges else []
+        moves = await _plan_drain(cluster, node, printer) if _is_member(cluster, node) else []
         if moves:
-            check_may_split(view, printer)
+            check_may_split(cluster.view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
         if dry_run:
@@ -68,38 +69,96 @@ async def run_del_node(
             printer.line("Add --yes to move these slots.")
         elif moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
             drained = await move_slots(cluster, moves, printer, options)
-        if any(node.id in (each.source, each.target) for each in await running_migrations(cluster)):
-            raise CliError(
-                f"Node {node.address} takes part in a slot migration. Try again when it has ended."
-            )
-        node = (await cluster.load()).find(node.id)
-        if node.entry.ranges:
-            raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
-        if node.entry.is_primary and await total_keys(cluster.connection(node.id), node):
-            # Its peers would drop their marks of open slots, and clients could not reach these keys.
-            raise CliError(
-                f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
-                "reshard. Run `shoal fix`, reshard data away and try again."
-            )
-        if not force:
-            await _check_owes_nothing(cluster, node)
-        await _reassign_replicas(cluster, node, printer)
-        await _forget(cluster, node.id, printer)
-        printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
-        expect_ok(await cluster.connection(node.id).call("CLUSTER", "RESET", "SOFT"), "resetting it")
+        if isinstance(node, Unreachable):
+            await _forget_unreachable(cluster, node, printer)
+            return 0
+        if isinstance(node, AlreadyReset):
+            await _forget(cluster, node.id, printer)
+        else:
+            await _remove_drained(cluster, node, printer, force=force)
         printer.ok(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
     return 0
 
 
+async def _find_node(cluster: Cluster, text: str) -> LiveNode | Unreachable | AlreadyReset:
+    """Find a member, or else a node whose removal has begun."""
+    try:
+        return cluster.view.find_member(text)
+    except CliError:
+        if (former := await find_former_member(cluster, text)) is None:
+            raise
+        return former
+
+
+def _is_member(cluster: Cluster, node: LiveNode | Unreachable | AlreadyReset) -> TypeGuard[LiveNode]:
+    """Whether the node answers, and the seed still lists it."""
+    return isinstance(node, LiveNode) and any(each.id == node.id for each in cluster.view.nodes)
+
+
+async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *, force: bool) -> None:
+    """Check that a running node has nothing left that the cluster needs, and remove it."""
+    if any(node.id in (each.source, each.target) for each in await running_migrations(cluster)):
+        raise CliError(f"Node {node.address} takes part in a slot migration. Try again when it has ended.")
+    await cluster.load()
+    # The cluster has no connection to a node that the seed has forgotten.
+    async with connected(node.address, cluster.credentials) as link:
+        node = await _read_drained(link, node.id)
+        if not force:
+            await _check_owes_nothing(cluster, node)
+        await _reassign_replicas(cluster, node, printer)
+        await _forget(cluster, node.id, printer)
+        await _reset(link, printer)
+
+
+async def _read_drained(link: Client, node_id: str) -> LiveNode:
+    """Read the node again. Raises CliError if it is a primary with slots or keys."""
+    node = await read_node(link)
+    if node.id != node_id:
+        raise CliError(f"{node.address} is now node {node.id}, and no longer {node_id}. Try again.")
+    if node.entry.ranges:
+        raise CliError(f"Node {node.address} is not empty! Reshard data away and try again.")
+    if node.entry.is_primary and await total_keys(link, node):
+        # Its peers would drop their marks of open slots, and clients could not reach these keys.
+        raise CliError(
+            f"Node {node.address} has no slots but still holds keys, probably from an unfinished "
+            "reshard. Run `shoal fix`, reshard data away and try again."
+        )
+    return node
+
+
+async def _reset(link: Client, printer: Printer) -> None:
+    """Reset the node so that it redirects its clients. Other servers and Shoal before 0.6 cannot do that."""
+    (reply,) = await link.call_many([("CLUSTER", "RESET", "REDIRECT")])
+    if isinstance(reply, ReplyError) and KnownError.SYNTAX.matches(reply):
+        printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
+        expect_ok(await link.call("CLUSTER", "RESET", "SOFT"), "resetting it")
+        printer.line("Stop it now: clients that still use it get CLUSTERDOWN.")
+    else:
+        expect_ok(reply, "resetting it")
+        printer.line("The node is reset, and redirects its clients until you stop it.")
+
+
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
-    """Plan and print the moves that spread a node's slots over the other primaries."""
-    if await require_movable(cluster, printer):
+    """Plan and print the moves that spread a node's slots over the other primaries.
+
+    Slots that are already on their way out keep their targets.
+    """
+    is_exporting = any(each.source == node.id for each in await running_migrations(cluster))
+    if not (node.entry.ranges or node.entry.migrating or is_exporting):
+        return []
+    open_slots = await require_movable(cluster, printer)
+    if any(opened.source != node.id for opened in open_slots):
         raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
     view = cluster.view
     others = [other for other in view.primaries if other.id != node.id]
     targets = [other for other in others if other.entry.ranges] or others
-    moves = plan_drain(node.id, view.find(node.id).slots, [other.id for other in targets]) if targets else []
+    moves = resumed_moves(open_slots)
+    stable = sorted(set(view.find(node.id).slots) - {opened.slot for opened in open_slots})
+    if targets and stable:
+        arriving = Counter(opened.target for opened in open_slots)
+        sizes = {other.id: other.slot_count + arriving[other.id] for other in targets}
+        moves += plan_drain(node.id, stable, sizes)
     for move in moves:
         target = view.find(move.target).address
         printer.line(f"Moving {count(len(move.slots), 'slot')} from {node.address} to {target}")

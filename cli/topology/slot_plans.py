@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 from shoal.cli.errors import CliError
@@ -158,9 +158,16 @@ def plan_named_slots(owned: Mapping[str, Sequence[int]], target: str, wanted: Se
     ]
 
 
-def plan_drain(source: str, slots: Sequence[int], targets: Sequence[str]) -> list[Move]:
-    """Divide a node's slots evenly among the targets."""
-    edges = [len(slots) * index // len(targets) for index in range(len(targets) + 1)]
+def plan_drain(source: str, slots: Sequence[int], targets: Mapping[str, int]) -> list[Move]:
+    """Divide a node's slots among the targets, which are given with their numbers of slots.
+
+    The smallest are filled first. So a drain that is interrupted and planned again has the same result.
+    """
+    sizes = dict(targets)
+    for _ in slots:
+        smallest = min(reversed(sizes), key=sizes.__getitem__)
+        sizes[smallest] += 1
+    edges = accumulate((sizes[target] - before for target, before in targets.items()), initial=0)
     return [
         Move(source, target, tuple(slots[start:end]))
         for target, (start, end) in zip(targets, pairwise(edges), strict=True)

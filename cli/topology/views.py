@@ -101,7 +101,7 @@ class NodeEntry:
 
 def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     """The lines of a CLUSTER NODES reply. Raises TopologyError unless exactly one is `myself`."""
-    entries = [_parse_line(line) for line in text.split("\n") if line.strip()]
+    entries = [parse_node_line(line) for line in text.split("\n") if line.strip()]
     if sum(entry.is_myself for entry in entries) != 1:
         raise TopologyError("the server's CLUSTER NODES does not name the server itself")
     return entries
@@ -119,7 +119,7 @@ def own_entry(view: Iterable[NodeEntry]) -> NodeEntry:
     return next(entry for entry in view if entry.is_myself)
 
 
-def _parse_line(line: str) -> NodeEntry:
+def parse_node_line(line: str) -> NodeEntry:
     fields = line.split()
     if len(fields) < 8 or not _is_node_id(fields[0]):
         raise TopologyError(f"cannot make sense of this CLUSTER NODES line: {line[:200]}")

@@ -19,6 +19,7 @@ def forget_node(context: VotersContext, node: Node, ttl_s: int) -> None:
     if node.id in context.view.voters.ids:
         context.view.forgotten_voters |= {node.id}
     links.forget(context, node)
+    context.view.forgotten_nodes.append(node)
     fencing.drop_member(context, node.id)
     context.view.forgotten_until_ms[node.id] = context.now_ms + ttl_s * 1000
     context.changed(announce=True)

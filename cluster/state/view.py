@@ -7,7 +7,7 @@ are integers (see slot_sets.py).
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Collection
 from dataclasses import field
 from hashlib import sha256
@@ -21,6 +21,8 @@ from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.variables import Variables
 from shoal.support.lazy_dataclasses import dataclass
+
+MAX_FORGOTTEN_NODES = 32
 
 
 class Roster(NamedTuple):
@@ -89,6 +91,10 @@ class ClusterView(Variables):
     """Unix time minus the machine's monotonic `now_ms`."""
     forgotten_until_ms: dict[str, int] = field(default_factory=dict)
     """The ban list of CLUSTER FORGET: until when gossip may not add each node again."""
+    forgotten_nodes: deque[Node] = field(default_factory=lambda: deque(maxlen=MAX_FORGOTTEN_NODES))
+    """The latest forgotten nodes, oldest first. An interrupted removal needs their addresses."""
+    former_cluster: ClusterView | None = None
+    """On a removed node: the cluster to which it redirects clients (see membership/removal.py)."""
     links: dict[int, Link] = field(default_factory=dict)
     """All links in both directions, by ID."""
     messages_sent: Counter[MessageType] = field(default_factory=Counter)
@@ -199,6 +205,7 @@ class ClusterView(Variables):
 
     def assign(self, bits: int, node: Node) -> None:
         """Make `node` the owner of the slots in `bits`, taking them from their current owners."""
+        self.former_cluster = None
         self.unassign(without(bits, node.slot_bits))
         node.slot_bits |= bits
         self.assigned_bits |= bits
@@ -304,6 +311,7 @@ class ClusterView(Variables):
         return self.cached_roster
 
     def add(self, node: Node) -> None:
+        self.former_cluster = None
         self.cached_roster = None
         self.nodes[node.id] = node
 

@@ -6,9 +6,10 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import ExportSlots, LeaveCluster, Level
-from shoal.cluster.events import ExportEnded, Reset
+from shoal.cluster.events import ExportEnded
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.cluster.cluster_mode import ClusterMode
+from shoal.node.server.cluster.decommission import decommission
 from shoal.node.server.cluster.migration.job import Job, State
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from shoal.node.server.cluster.shared_state.shared_state import SharedState
@@ -55,23 +56,9 @@ class LayoutSteps:
         self._cluster.step(ExportEnded(failure))
 
     def _leave(self) -> None:
-        """Finish a decommission with a hard reset.
-
-        The node gets a new ID, so that a peer which has missed its removal cannot add it again.
-        """
+        """Finish CLUSTER LEAVE, unless it was cancelled meanwhile."""
         if self._cluster.view.is_leaving:
             try:
-                self._cluster.request(Reset(hard=True))
+                decommission(self._context, self._cluster, self._shared)
             except CommandError as error:
                 self._context.log(Level.VERBOSE, f"This node cannot leave yet: {error}")
-            else:
-                self._shared.leave_cluster()
-                self._drop_definitions()
-                self._context.log(Level.NOTICE, "This node has left the cluster, and can be stopped.")
-
-    def _drop_definitions(self) -> None:
-        """Delete the cluster's functions and indexes. Only an empty node can join a cluster again."""
-        keyspace = self._context.keyspace
-        keyspace.functions = ()
-        keyspace.set_module_data({})
-        self._cluster.has_obsolete_files = True

@@ -102,6 +102,13 @@ def test_del_node_gives_no_replica_to_a_spare_and_add_node_explains_the_ban(tmp_
         assert shoal("del-node", seed.address, removed.address, "--yes").status == 0
         assert int(orphan.info()["master_port"]) in (seed.port, other.port)
 
+        assert shoal("add-node", removed.address, seed.address).status == 0
+
+        banned_id = removed.ask("CLUSTER", "MYID")
+        for node in nodes:
+            if node is not removed:
+                node.ask("CLUSTER", "FORGET", banned_id)
+        removed.ask("CLUSTER", "RESET", "SOFT")
         monkeypatch.setattr("shoal.cli.commands.add_node.JOIN_TIMEOUT", 2)
         assert "cluster-blacklist-ttl" in shoal("add-node", removed.address, seed.address).err
         removed.ask("CLUSTER", "RESET", "HARD")

@@ -31,8 +31,8 @@ class PlannedCluster(Cluster):
         self.network.max_delay_ms = options.max_delay_ms
         self.schedule: list[str] = []
         """The operations so far, for the report of a failure."""
-        self.leaving: list[Node] = []
-        """The nodes for which `shoal del-node` has been run."""
+        self.leaving: dict[Node, str] = {}
+        """The nodes for which `shoal del-node` has been run, with their IDs before its reset."""
         self.removed: list[Node] = []
         """Those that it has removed. They still run if it has reset them."""
         self.after_change: list[Callable[[Node], None]] = []
@@ -103,7 +103,8 @@ class PlannedCluster(Cluster):
 
     def replicas_of(self, primary: Node) -> list[Node]:
         followed = {node: node.view.myself.primary for node in self.members}
-        return [node for node, known in followed.items() if known is not None and known.id == primary.id]
+        primary_id = self.leaving.get(primary, primary.id)
+        return [node for node, known in followed.items() if known is not None and known.id == primary_id]
 
     def neighbors_of(self, node: Node) -> list[Node]:
         """The node, its shard, and the shards with which it exchanges slots."""

@@ -101,8 +101,8 @@ class Ending:
                 self._operator.switch_off(node)
         for member in cluster.members:
             for node in cluster.removed:
-                if node.id in member.view.nodes:
-                    self._terminal.scripts.send(member, "CLUSTER", "FORGET", node.id)
+                if cluster.leaving[node] in member.view.nodes:
+                    self._terminal.scripts.send(member, "CLUSTER", "FORGET", cluster.leaving[node])
 
     def _move_stranded_replicas(self) -> None:
         """A replica that was stopped while its primary was removed needs another."""

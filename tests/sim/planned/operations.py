@@ -234,8 +234,9 @@ class Operator:
         members = [node for node in nodes if node not in self._cluster.removed and len(node.view.nodes) > 1]
         node = self._choose([node for node in members if node.view.myself.slot_count <= MAX_SLOTS_TO_DRAIN])
         self._cluster.record(f"remove {describe(node)}")
-        self._shoal("del-node", node.id, "--yes", on_success=finish)
-        self._cluster.leaving.append(node)
+        node_id = node.id
+        self._shoal("del-node", node_id, "--yes", on_success=finish)
+        self._cluster.leaving[node] = node_id
 
     def switch_off(self, node: Node) -> None:
         """Stop a node for good."""

@@ -196,13 +196,14 @@ class SharedState:
         self.config_edits.forget_edits()
         self.libraries.set_copies({})
 
-    def leave_cluster(self) -> None:
+    def leave_cluster(self, *, drops_libraries: bool = False) -> None:
         """Turn the cluster's entries into local drafts after a reset, which may keep the node's ID."""
         if self._has_loaded:
             self.store.owner = self._view.myself.id.encode()
             self.has_caught_up = False
             # A node that is out for good keeps no more libraries than its dataset has.
-            kinds = [DIRECTIVE, USER] if self._view.was_reset else [DIRECTIVE, USER, LIBRARY]
+            is_out = drops_libraries or self._view.was_reset
+            kinds = [DIRECTIVE, USER] if is_out else [DIRECTIVE, USER, LIBRARY]
             self.store.leave_cluster(keeping=kinds)
             self.libraries.keep_only(self.store.drafts)
             self._forget_former_cluster()

@@ -112,6 +112,10 @@ def cluster_peers(session: ServerSession) -> Reply:
     return _nodes_report(cluster_of(session), Addressing(tls=session.server.config.tls_cluster))
 
 
+def cluster_forgotten(session: ServerSession) -> Reply:
+    return reports.cluster_forgotten(cluster_of(session).view, _addressing(session))
+
+
 def _nodes_report(cluster: ClusterMode, addressing: Addressing) -> Reply:
     return cluster.cached_report(
         ("NODES", addressing), lambda view: Verbatim(reports.cluster_nodes(view, addressing))

@@ -16,6 +16,7 @@ from shoal.cluster.events import (
 )
 from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply
+from shoal.node.server.cluster.decommission import decommission
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.server_session import ServerSession
 
@@ -73,10 +74,14 @@ def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
 def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     args = tuple(option.lower() for option in options)
+    server = session.server
+    if args == (b"redirect",):
+        decommission(server.context, cluster, server.shared_state)
+        return OK
     if args not in ((), (b"hard",), (b"soft",)):
         raise CommandError("ERR syntax error")
     reply = cluster.request(Reset(hard=args == (b"hard",)))
-    session.server.shared_state.leave_cluster()
+    server.shared_state.leave_cluster()
     return reply
 
 
