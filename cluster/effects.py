@@ -91,6 +91,11 @@ class ResetDataset:
 
 
 @dataclass(frozen=True, slots=True)
+class ReportAbandonedCopy:
+    """Report that this replica leaves its shard with writes that may be nowhere else. It precedes a reset."""
+
+
+@dataclass(frozen=True, slots=True)
 class PrepareDiscard:
     """Save the keys aside and report their loss, so that `Dataset.may_discard` holds. Repeated until then."""
 
@@ -199,6 +204,7 @@ Effect = (
     | FollowPrimary
     | TryLogin
     | ResetDataset
+    | ReportAbandonedCopy
     | PrepareDiscard
     | ExportSlots
     | LeaveCluster

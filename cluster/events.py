@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.health import Health, ReplicaLink
+from shoal.cluster.state.loss_record import LossRecord
 from shoal.cluster.state.markers import Marker, Persistence
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -189,6 +190,13 @@ class ReplicaAhead:
 
     node: str
     stamp: tuple[int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class LossReported:
+    """This node has reported discarded writes. nodes.conf keeps the report for the next start."""
+
+    record: LossRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -439,6 +447,7 @@ Event = (
     | ReplicaAhead
     | ReplicaLoading
     | SnapshotTaken
+    | LossReported
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent

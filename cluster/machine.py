@@ -43,6 +43,7 @@ from shoal.cluster.events import (
     LinkClosed,
     LinkConnected,
     LoginTried,
+    LossReported,
     MarkerCopied,
     MessageReceived,
     OpenSlotsCopied,
@@ -479,6 +480,9 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             empty_restart.yield_to(context, node, stamp)
         case ReplicaLoading():
             cluster_state.prolong_start(context)
+        case LossReported(record):
+            context.view.last_loss = record
+            context.persist()
         case SnapshotTaken():
             fast_failover.announce_snapshot(context)
         case HealthChanged():

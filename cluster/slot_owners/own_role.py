@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
-from shoal.cluster.health import clean_stops
+from shoal.cluster.health import abandoned_copy, clean_stops
 from shoal.cluster.membership import gossip, links
 from shoal.cluster.slot_owners import handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
@@ -32,6 +32,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
     context.kept_bits = 0
     if not primary.is_in_shard_of(me):
+        abandoned_copy.report(context)
         view.close_all_slots()
         handoffs.drop_all(context)
         context.has_shard_data = False
@@ -73,6 +74,7 @@ def leave_shard(context: SlotContext) -> None:
     """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
     me = context.myself
     view = context.view
+    abandoned_copy.report(context)
     handoffs.drop_all(context)
     if any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # it lacks its old shard's data

@@ -16,6 +16,7 @@ from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Promises, parse_pro
 from shoal.cluster.state.desired_state import DesiredState, format_layout, parse_desired_state, parse_layouts
 from shoal.cluster.state.drain_records import NO_DRAINS, Drains, parse_drains
 from shoal.cluster.state.fencing_table import EMPTY_TABLE, FencingTable, parse_fencing_table
+from shoal.cluster.state.loss_record import LossRecord, parse_loss_record
 from shoal.cluster.state.markers import (
     NO_TERM,
     SavedPosition,
@@ -104,6 +105,8 @@ class Variables:
     """The shards that have given away all keys while one of their nodes was away (see drained_shards.py)."""
     keeps_lost_keys: bool = flag("keepsLostKeys")
     """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
+    last_loss: LossRecord | None = variable("lastLoss", None, parse_loss_record)
+    """Our latest report of discarded writes. No rule reads it."""
     forgotten_voters: frozenset[str] = ids("votersForgotten")
     """The voters that CLUSTER FORGET has removed, as opposed to those that we have yet to meet."""
     voters: VoterList = variable("voters", FIRST_LIST, parse_voter_list, written_with="ballot")

@@ -24,6 +24,7 @@ from shoal.cluster.effects import (
     PrepareDiscard,
     ReconnectToPrimary,
     ReplicateOpenSlots,
+    ReportAbandonedCopy,
     ResetDataset,
     ResumeWrites,
     TopologyChanged,
@@ -38,6 +39,7 @@ from shoal.cluster.events import (
     Failover,
     HealthChanged,
     Leave,
+    LossReported,
     MessageReceived,
     PublishToCluster,
     ReplicaLoading,
@@ -219,6 +221,7 @@ class ClusterMode:
         A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
         be older, and the replication stream will not repeat the difference. A primary propagates it instead.
         """
+        self._replication.lost_writes.restore_report()
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
         databases = self._context.keyspace.databases
@@ -251,6 +254,7 @@ class ClusterMode:
         self.report_progress()
         self._report_replicas()
         self._report_health()
+        self._report_loss()
         self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         self.outage.update()
@@ -281,6 +285,9 @@ class ClusterMode:
         keyspace = self._context.keyspace
         was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
+        if effects and ReportAbandonedCopy in map(type, effects):
+            effects.remove(ReportAbandonedCopy())
+            self._replication.lost_writes.report_abandoned_copy()
         if effects and ResetDataset in map(type, effects):
             effects.remove(ResetDataset())
             self._replication.discard_dataset()
@@ -327,6 +334,12 @@ class ClusterMode:
         if (health := self._health_check()) != self._health:
             self._health = health
             self._context.effects += self._step(health)
+
+    def _report_loss(self) -> None:
+        """Have the machine save a new report of discarded writes."""
+        record = self._replication.lost_writes.last_report
+        if record is not None and record != self.view.last_loss:
+            self._context.effects += self._step(LossReported(record))
 
     def _settings_changed(self) -> None:
         apply_config(self._context.config, self.settings)

@@ -20,7 +20,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from shoal.cluster.effects import Level
-from shoal.cluster.state.history import Kind, Tag
+from shoal.cluster.state.history import Kind, Note, Tag
+from shoal.cluster.state.loss_record import LossRecord
 from shoal.node.replication.ancestry import (
     POSSIBLE,
     UNMEASURED,
@@ -54,12 +55,6 @@ class Snapshot(NamedTuple):
         return segments or [Segment(self.replid, self.offset, written=self.offset)]
 
 
-class Report(NamedTuple):
-    text: str
-    """A sentence without its subject, which is this node."""
-    at_ms: int
-
-
 class LostWrites:
     """Compares the dataset with a snapshot that is about to replace it."""
 
@@ -67,8 +62,8 @@ class LostWrites:
         self._context = context
         self._history = history
         self._positions = positions
-        self.last_report: Report | None = None
-        """The latest loss, for INFO."""
+        self.last_report: LossRecord | None = None
+        """The latest loss, for INFO and nodes.conf."""
 
     def has_all_writes(self, snapshot: Snapshot) -> bool:
         """Whether the ancestries prove that the snapshot lacks nothing."""
@@ -95,6 +90,25 @@ class LostWrites:
         keys = len(self._context.keyspace)
         reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
         self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
+
+    def report_abandoned_copy(self) -> None:
+        """Say how many keys this replica has as it leaves a shard whose primary has failed."""
+        keys = len(self._context.keyspace)
+        if keys or any(segment.has_writes for segment in self._positions.segments()):
+            reason = "whose primary has failed, and may lack some of its writes"
+            self._publish(f"gives up its copy of a shard (keys: {keys}) {reason}", Tag.MAY_DISCARD)
+
+    def restore_report(self) -> None:
+        """At startup, put the report from nodes.conf back into INFO and the history."""
+        context = self._context
+        cluster = context.cluster
+        if cluster is None or (record := cluster.view.last_loss) is None:
+            return
+        self.last_report = record
+        me = cluster.view.myself.id
+        note = Note(Kind.ROLE, me, f"{me} {record.text}", tags=(record.tag,))
+        age_ms = max(context.bus_ms - record.unix_ms, 0)
+        cluster.history.add(note, context.keyspace.steady_ms - age_ms)
 
     def _compare(self, snapshot: Snapshot, index: int, theirs: Segment) -> Loss | None:
         ours = self._positions.segments()[index:]
@@ -146,7 +160,7 @@ class LostWrites:
 
     def _publish(self, text: str, tag: Tag) -> None:
         context = self._context
-        self.last_report = Report(text, context.keyspace.steady_ms)
+        self.last_report = LossRecord(context.bus_ms, tag, text)
         context.log(Level.WARNING, f"This node {text}.")
         context.record(Kind.ROLE, text, tags=(tag,))
 

@@ -40,11 +40,11 @@ def replication_lines(context: ServerContext, replication: Replication) -> str:
 
 
 def _loss_lines(context: ServerContext, replication: Replication) -> str:
-    """Shoal's own fields, which appear once a full sync has discarded writes."""
+    """Shoal's own fields, which appear once this node has discarded writes."""
     report = replication.lost_writes.last_report
     if report is None:
         return ""
-    seconds = (context.keyspace.steady_ms - report.at_ms) // 1000
+    seconds = max(context.bus_ms - report.unix_ms, 0) // 1000
     return f"discarded_writes:{report.text}\r\ndiscarded_writes_seconds_ago:{seconds}\r\n"
 
 

@@ -1,0 +1,38 @@
+"""A replica that leaves its shard says so if it may have the only copy of some writes.
+
+How it arises: CLUSTER RESET, CLUSTER REPLICATE or a layout takes a replica from a shard whose primary has
+crashed, or has restarted without its data.
+Why it matters: the replica never syncs with that shard again, so no comparison shows what is lost.
+The rule: it reports its keys, unless another node is known to have all its writes. That is a primary which
+works or has stopped cleanly, or a working replica with at least its offset.
+
+Durable mode records no clean stops, so it cannot tell them from crashes, and reports nothing here.
+"""
+
+from __future__ import annotations
+
+from shoal.cluster.effects import ReportAbandonedCopy
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.node import Node
+
+
+def report(context: Context) -> None:
+    """Request the report if it is due. Call this before the node leaves its shard."""
+    primary = context.myself.primary
+    if primary is None or context.is_durable or not (primary.owns_slots and context.has_shard_data):
+        return
+    offset = max(context.reported_offset, 1)
+    siblings = [node for node in primary.replicas if node.is_working and not node.is_myself]
+    if any(node.replication_offset >= offset for node in siblings):
+        return
+    if primary.has_declared_own_failure or _has_crashed(context, primary):
+        context.emit(ReportAbandonedCopy())
+
+
+def _has_crashed(context: Context, primary: Node) -> bool:
+    """Whether the primary is down without a clean stop. A replica that was away may have missed that stop."""
+    if primary.final_offset is not None or context.view.has_left_early or context.myself.is_outdated:
+        return False
+    is_silent = context.now_ms - primary.data_received_ms > context.settings.node_timeout_ms
+    has_exited = bool(primary.refused_ms) and not context.view.has_live_link(primary)
+    return has_exited or (primary.is_failing and is_silent)
