@@ -94,8 +94,9 @@ class PlannedCluster(Cluster):
     @property
     def primaries(self) -> list[Node]:
         """The running members that take themselves for primaries of the cluster."""
-        running = [node for node in self.members if node.is_alive and len(node.view.nodes) > 1]
-        return [node for node in running if node.view.myself.is_primary]
+        running = [node for node in self.members if node.is_alive]
+        joined = [node for node in running if len(node.view.nodes) > 1 or node.view.myself.slot_count]
+        return [node for node in joined if node.view.myself.is_primary]
 
     def shard_of(self, node: Node) -> list[Node]:
         shard_id = node.view.myself.shard_id
