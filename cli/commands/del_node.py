@@ -8,6 +8,7 @@ from typing import TypeGuard
 
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -16,6 +17,7 @@ from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
+from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import reported_conditions
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
@@ -62,6 +64,8 @@ async def run_del_node(
             check_may_split(cluster.view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
+        if not isinstance(node, AlreadyReset):
+            await warn_of_plan(cluster, _planned_result(cluster.view, node.entry.id, moves), printer)
         if dry_run:
             return report_dry_run(moves, printer)
         drained: dict[str, Json] = {}
@@ -167,6 +171,15 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
     return moves
 
 
+def _planned_result(view: Topology, node_id: str, moves: list[Move]) -> Topology:
+    """Return the cluster as it will be without the node."""
+    view = planned.with_moves(view, moves)
+    if any(each.entry.ranges for each in view.primaries if each.id != node_id):
+        for replica in view.replicas_of(node_id):
+            view = planned.with_replica(view, replica.id, _next_primary(view, node_id).id)
+    return planned.without_node(view, node_id)
+
+
 def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
     """Raise CliError if an unreachable node still has slots or replicas."""
     owners = {node_id for node in cluster.view.nodes for node_id, _ in node.slot_owners()}
@@ -227,14 +240,18 @@ async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Prin
     printer.document({"removed": lost.entry.id})
 
 
-async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:
-    """Give the node's replicas to the primaries with the fewest.
+def _next_primary(view: Topology, node_id: str) -> LiveNode:
+    """Choose the primary with the fewest replicas, for a replica of the node that leaves.
 
     With a layout, a primary without slots is a spare, and no new shard that needs a replica.
     """
-    spares = {each.id for each in cluster.view.primaries if each.is_self_managing and not each.entry.ranges}
+    spares = {each.id for each in view.primaries if each.is_self_managing and not each.entry.ranges}
+    return view.least_replicated_primary(excluding={node_id, *spares})
+
+
+async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer) -> None:
     for replica in cluster.view.replicas_of(node.id):
-        primary = cluster.view.least_replicated_primary(excluding={node.id, *spares})
+        primary = _next_primary(cluster.view, node.id)
         printer.step(f"{replica.address} as replica of {primary.address}")
         reply = await cluster.connection(replica.id).call("CLUSTER", "REPLICATE", primary.id)
         expect_ok(reply, "giving the replica another primary")

@@ -63,3 +63,13 @@ def test_the_replica_of_a_working_primary_can_go_while_another_shard_is_down():
     cluster.shards[1][0].kill()
     cluster.run(3000)
     assert run_tool(cluster, "del-node", replica.id, first=primary)[0] == 0
+
+
+def test_a_dry_run_warns_of_what_the_removal_would_break():
+    def warnings(node):
+        return " ".join(run_tool(cluster, "del-node", node.id, "--dry-run")[1]["warnings"])
+
+    cluster = Cluster(0, (2, 1, 1))
+    assert "cluster-replicas-vote" in warnings(cluster.shards[2][0])
+    assert "After this change" in warnings(cluster.shards[2][1])
+    assert not warnings(cluster.shards[0][1])
