@@ -27,7 +27,7 @@ from shoal.cluster.failover import election, manual_failover, voting
 from shoal.cluster.health import clean_stops, cluster_state, data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, gossip, links, pings, probes
+from shoal.cluster.membership import failure_detection, gossip, links, pings, probes, snapshot_offsets
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import drained_shards, epochs, old_files, own_role, ownership
@@ -140,6 +140,8 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
             fencing.receive(context, sender, message, link)
         case compaction.MODULE_ID:
             compaction.receive(sender, message)
+        case health.MODULE_ID if message.kind == MessageKind.SNAPSHOT:
+            snapshot_offsets.receive(context, message.payload)
         case health.MODULE_ID:
             _on_health_message(context, sender, message, link)
         case layout_status.MODULE_ID:
@@ -178,6 +180,7 @@ def _on_ping(
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
         drained_shards.send_ahead(context, sender, link)
+        snapshot_offsets.send_ahead(context, sender, link)
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         link.pongs += 1
@@ -237,6 +240,7 @@ def _on_pong(context: MachineContext, node: Node, header: Header) -> Node | None
         links.clear_address(context, node, header.sender)
         return None
     node.meet = False
+    snapshot_offsets.receive_pong(node)
     failure_detection.receive_pong(context, node)
     return node
 

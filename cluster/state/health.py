@@ -50,6 +50,8 @@ class MessageKind(IntEnum):
     """To the primary: let the replica in the payload take over."""
     TAKE_OVER = 3
     """To a replica: replace the primary in the payload without catching up, if that loses no write."""
+    SNAPSHOT = 4
+    """The payload has a primary and the offset of its snapshot (see membership/snapshot_offsets.py)."""
 
 
 class HealthReport(NamedTuple):

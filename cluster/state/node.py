@@ -117,6 +117,9 @@ class Node:
     """Whether we have sent it any."""
     light_header_publish: bool = False
     """Whether it accepts Pub/Sub messages with Valkey's light header."""
+    snapshot_offset: int = 0
+    """How far its latest snapshot reaches, as we have learned at `snapshot_heard_ms`."""
+    snapshot_heard_ms: int = 0
     allows_early_replacement: bool = False
     """Whether its last header allowed a failover as soon as it exits. Only Shoal nodes say so."""
     lacks_link_proof: bool = False

@@ -54,6 +54,38 @@ def test_a_primary_restarts_with_a_snapshot_that_is_ahead_of_its_replica(command
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "new"
 
 
+@pytest.mark.parametrize("is_isolated", [False, True], ids=["from its primary", "from all"])
+@pytest.mark.parametrize("returns", [False, True], ids=["stays down", "returns"])
+def test_a_replica_that_was_cut_off_during_the_snapshot_waits_for_the_node_timeout(is_isolated, returns):
+    cluster, primary, replica = cluster_with_a_key()
+    peers = [node for node in cluster.nodes if node is not replica] if is_isolated else [primary]
+    cluster.network.cut([node.host for node in peers], [replica.host])
+    cluster.ask_all(primary, [("SET", KEY, "new"), ("SAVE",)])
+    cluster.run(20)
+    for socket in cluster.network.sockets_of(primary.host):
+        socket.reset()
+    primary.kill()
+    cluster.network.heal()
+    cluster.run(1000)
+    assert not replica.server.is_primary
+    if returns:
+        primary.start()
+        cluster.run_until(cluster.is_settled, "the shard has one primary")
+        assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "new"
+    else:
+        cluster.run(TIMEOUT_MS)
+        assert replica.server.is_primary
+
+
+def test_a_replica_that_has_all_of_the_snapshot_takes_over_at_once():
+    cluster, primary, replica = cluster_with_a_key()
+    cluster.ask(primary, "SAVE")
+    cluster.run(20)
+    primary.kill()
+    cluster.run(200)
+    assert replica.server.is_primary
+
+
 @pytest.mark.parametrize("has_aof", [True, False])
 def test_config_set_appendonly_decides_about_the_next_failover(has_aof):
     cluster, primary, replica = cluster_with_a_key(appendonly=not has_aof)
