@@ -154,6 +154,10 @@ class Dataset(Protocol):
         """Whether the ancestry has any write. That of a node which has lost its files has none."""
         ...
 
+    def is_behind(self, replica_id: str, offset: int) -> bool:
+        """Whether the loaded files are older than the data of a replica that reports this offset."""
+        ...
+
     def ancestry(self) -> str:
         """The replication IDs and offsets of the writes that this node has, as text."""
         ...

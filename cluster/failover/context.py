@@ -50,6 +50,8 @@ class FailoverContext(SlotContext):
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         super().__init__(view, settings, rng, dataset)
         self.feigned_failure = FeignedFailure()
+        self.emptied_start_ms: int | None = None
+        """When this primary restarted from files in which all keys are deleted, while it refuses PSYNC."""
         self.resignation: Resignation | None = None
         self.why_not_serving = ""
         """The fault that would stop writes while this node is a primary, from the last `HealthChanged`."""

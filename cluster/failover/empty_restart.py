@@ -16,9 +16,9 @@ The rule:
 - The feigning ends when every replica has reported that it has nothing to save.
 - A primary that was empty at its clean stop has lost nothing, and knows its offset. It feigns failure only
   if a replica reports a greater one, which shows that its whole folder is old.
-- A primary whose AOF has writes has not lost its files: its keys were deleted. If it crashed after all its
-  replicas had failed, it keeps its role, because they would bring the keys back. A replica that was working
-  may have writes that the AOF has lost.
+- A primary whose files show earlier writes has not lost them: it was *emptied*. An older replica would bring
+  the deleted keys back. So after a crash it only refuses PSYNC at first, in which each replica shows its
+  ancestry. It feigns failure if one is ahead of its files.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
@@ -58,14 +58,11 @@ def start(context: FailoverContext) -> None:
         return
     if context.startup.restart is Restart.CLEAN:
         context.view.refuses_psync = True  # until the replicas have had the time to report their offsets
-    elif not _was_emptied_alone(context):
+    elif context.dataset.has_had_writes():
+        context.view.refuses_psync = True
+        context.emptied_start_ms = context.now_ms
+    else:
         feign_failure_if_empty(context)
-
-
-def _was_emptied_alone(context: Context) -> bool:
-    """Whether our AOF shows that the keys were deleted, and nodes.conf that all replicas had failed."""
-    has_its_files = context.settings.has_aof and context.dataset.has_had_writes()
-    return has_its_files and all(replica.fail for replica in context.myself.replicas)
 
 
 def feign_failure_if_empty(context: FailoverContext) -> None:
@@ -113,14 +110,35 @@ def advance(context: FailoverContext) -> None:
     """
     if context.view.feigns_failure:
         _continue_feigning(context)
-    elif context.view.refuses_psync and _could_serve(context):
-        context.view.refuses_psync = bool(awaited_replicas(context))
-        if any(
-            node.data_received_ms >= context.feigned_failure.since_ms for node in _replicas_with_data(context)
-        ):
-            feign_failure_if_empty(context)
-        elif not context.view.refuses_psync and _may_have_lost_all_keys(context):
-            context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
+    elif not context.view.refuses_psync:
+        context.emptied_start_ms = None
+    elif _could_serve(context):
+        _yield_or_serve(context)
+
+
+def _yield_or_serve(context: FailoverContext) -> None:
+    """Feign failure if a replica has shown newer data. Otherwise accept PSYNC, unless one is awaited."""
+    is_in_doubt = _may_have_lost_all_keys(context)
+    must_wait = bool(awaited_replicas(context))
+    if context.emptied_start_ms is not None:
+        is_in_doubt = _may_unheard_replica_be_ahead(context)
+        must_wait |= is_in_doubt and context.now_ms < context.emptied_start_ms + _grace_ms(context)
+    context.view.refuses_psync = must_wait
+    if any(
+        node.data_received_ms >= context.feigned_failure.since_ms for node in _replicas_with_data(context)
+    ):
+        feign_failure_if_empty(context)
+    elif is_in_doubt and not must_wait:
+        context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
+
+
+def _may_unheard_replica_be_ahead(context: Context) -> bool:
+    """Whether an emptied primary has a replica to wait for.
+
+    A snapshot may be of any age. An AOF lacks only its last moments, so a failed replica is not awaited.
+    """
+    unheard = [node for node in context.myself.replicas if not node.data_received_ms]
+    return any(not (node.fail and context.settings.has_aof) for node in unheard)
 
 
 def _may_have_lost_all_keys(context: Context) -> bool:
@@ -177,7 +195,16 @@ def _replicas_with_data(context: FailoverContext) -> list[Node]:
     """Return the replicas that have shown newer data than ours."""
     newer = context.feigned_failure.newer
     replicas = context.myself.replicas
-    return [each for each in replicas if each.id in newer or each.replication_offset > context.offset]
+    return [each for each in replicas if each.id in newer or _is_ahead(context, each)]
+
+
+def _is_ahead(context: FailoverContext, replica: Node) -> bool:
+    """Whether a replica has more than we do. An emptied primary restarts at offset 0, so its files decide."""
+    if replica.replication_offset <= context.offset:
+        return False
+    if context.emptied_start_ms is None:
+        return True
+    return context.dataset.is_behind(replica.id, replica.replication_offset)
 
 
 def _could_serve(context: Context) -> bool:

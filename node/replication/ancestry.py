@@ -69,6 +69,30 @@ def find_fork(ours: Sequence[Segment], theirs: Sequence[Segment]) -> tuple[int, 
     return None
 
 
+def is_behind(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: LastWrites) -> bool:
+    """Whether a restarted primary's files are older than a replica's copy, or unrelated to it.
+
+    If a tail leaves the order open, they are not. The primary then keeps its role, as it would in Redis.
+    """
+    fork = find_fork(ours, theirs)
+    if fork is None:
+        return True
+    index, their_part = fork
+    our_part = ours[index]
+    if any(segment.has_writes for segment in theirs[theirs.index(their_part) + 1 :]):
+        return True
+    if any(segment.has_writes for segment in ours[index + 1 :]):
+        return False
+    if UNCOUNTED in (our_part.tail, their_part.tail):
+        return True  # such a segment ends before a replica syncs, so the replica has all of it
+    if their_part.end < our_part.written:
+        return False
+    known_ends = {their_part.written}
+    if their_writes.replid == their_part.replid and their_writes.ends:
+        known_ends = set(their_writes.ends)
+    return sum(end > our_part.end for end in known_ends) + their_part.tail > our_part.tail
+
+
 def compare(
     ours: Sequence[Segment], theirs: Segment, last_writes: LastWrites, list_writes: ListWrites
 ) -> Loss | None:

@@ -38,6 +38,8 @@ HAS_WHOLE_DATABASES = b"whole-databases"
 """The capability of a replica with `cluster-whole-databases yes`."""
 READS_OWN_DATA = b"own-data"
 """The capability of a cluster node that keeps the search indexes of whole databases."""
+HAS_ANCESTRY = b"ancestry="
+"""Precedes the replica's ancestry, which a primary that has restarted empty compares with its files."""
 HAS_STAMP = b"stamp="
 """The prefix of a capability with the last stamp of the replica's data."""
 TRIES_LOGIN = b"trial-login"
@@ -78,6 +80,7 @@ class Introduction:
     cluster_databases: int = 1
     has_whole_databases: bool = False
     term: str = ""
+    ancestry: bytes = b""
     stamp: bytes = b""
 
 
@@ -248,6 +251,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
             commands[-1] += (b"capa", HAS_WHOLE_DATABASES)
         if introduction.stamp:
             commands[-1] += (b"capa", HAS_STAMP + introduction.stamp)
+    if introduction.ancestry:
+        commands.append((b"REPLCONF", b"capa", HAS_ANCESTRY + introduction.ancestry))
     if introduction.term:
         commands.append((b"REPLCONF", b"capa", PROMISED_TERM + introduction.term.encode()))
     return commands

@@ -125,6 +125,9 @@ class KeyCounts:
     def has_had_writes(self) -> bool:
         return any(segment.has_writes for segment in self._replication.positions.segments())
 
+    def is_behind(self, replica_id: str, offset: int) -> bool:
+        return self._replication.positions.is_behind(replica_id, offset)
+
     def ancestry(self) -> str:
         return format_segments(self._replication.positions.segments()).decode()
 

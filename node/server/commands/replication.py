@@ -10,6 +10,7 @@ from shoal.node.dataset.algorithms.numbers import parse_integer, require_integer
 from shoal.node.replication.psync_client import (
     EXPECTS_PRIMARY,
     EXPECTS_SHARD,
+    HAS_ANCESTRY,
     HAS_DATABASES,
     HAS_STAMP,
     HAS_WHOLE_DATABASES,
@@ -314,6 +315,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
             replica.expected_shard = value.removeprefix(EXPECTS_SHARD).decode("latin-1")
         elif value.startswith(HAS_STAMP):
             replica.timeline = parse_timeline({STAMP: value.removeprefix(HAS_STAMP)})
+        elif value.startswith(HAS_ANCESTRY):
+            replica.ancestry = value.removeprefix(HAS_ANCESTRY)
         elif value.startswith(HAS_DATABASES):
             replica.cluster_databases = require_integer(value.removeprefix(HAS_DATABASES))
         elif value.startswith(PROMISED_TERM):

@@ -4,7 +4,8 @@ Nothing here runs per write. Each tick compares the number of changes, and the b
 
 Snapshots have the ancestry as an auxiliary field. An AOF has no offsets, so it gets records, which travel
 like the values of provenance.py: the ancestry before the first write under a new ID, and the last segment now
-and then and at a clean stop. After a crash, the writes that follow the last record are counted.
+and then, at a clean stop, and when a shard has become empty. After a crash, the writes that follow the last
+record are counted.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from shoal.node.replication.ancestry import (
     Segment,
     format_last_writes,
     format_segments,
+    is_behind,
     parse_last_writes,
     parse_segments,
 )
@@ -106,6 +108,8 @@ class Positions:
         self._has_served = not context.config.cluster_enabled
         """Until then, a restarted primary writes only by itself, for example to expire keys."""
         self._recorded_ms = 0
+        self._is_behind: dict[str, bool] = {}
+        """The results of `compare_with`, by node ID."""
         self.begin([])
         stream.before_branch = self._branch
         stream.history.ancestry_fields = self.fields
@@ -269,6 +273,27 @@ class Positions:
             return None
         return find_writes(backlog.read_from(start + 1, end - start), start)
 
+    # --- an emptied primary and its replicas (see `shoal.cluster.failover.empty_restart`) ----------
+
+    def offer(self) -> bytes:
+        """Return the ancestry and the latest writes, which a replica shows before PSYNC."""
+        segments = self.segments()
+        last_writes = self._list_last_writes(segments[-1]) or LastWrites()
+        return format_segments(segments) + b"/" + format_last_writes(last_writes)
+
+    def compare_with(self, replica_id: str, offer: bytes) -> None:
+        """Note whether a replica's `offer` is ahead of our dataset."""
+        ancestry, _, last_writes = offer.partition(b"/")
+        if theirs := parse_segments(ancestry):
+            self._is_behind[replica_id] = is_behind(self.segments(), theirs, parse_last_writes(last_writes))
+
+    def is_behind(self, replica_id: str, offset: int) -> bool:
+        """Whether a replica is ahead of our dataset. If it has shown no ancestry, its offset decides."""
+        if replica_id in self._is_behind:
+            return self._is_behind[replica_id]
+        ends = [segment.end for segment in self.segments() if segment.has_writes]
+        return not ends or offset > ends[-1]
+
     # --- the data files ----------------------------------------------------------------------------
 
     @property
@@ -298,7 +323,9 @@ class Positions:
         if self._changes == self._recorded_changes or self._tip.written == self._recorded.written:
             return
         has_grown = self._history.offset >= self._recorded.end + RECORD_EVERY_BYTES
-        if has_grown or self._context.keyspace.steady_ms >= self._recorded_ms + RECORD_EVERY_MS:
+        is_due = self._context.keyspace.steady_ms >= self._recorded_ms + RECORD_EVERY_MS
+        is_emptied = self._context.cluster is not None and not len(self._context.keyspace)
+        if has_grown or is_due or is_emptied:
             self.record()
 
     def record(self) -> None:

@@ -188,6 +188,7 @@ class PrimaryLink:
                 has_whole_databases=config.cluster_whole_databases,
                 term=str(self._term or ""),
                 stamp=self._offered_stamp(),
+                ancestry=self._positions.offer() if primary is not None else b"",
             )
         )
         self._set_state(LinkState.HANDSHAKE)

@@ -14,6 +14,7 @@ from shoal.node.replication.stream import (
 )
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.replication.full_sync_sender import FullSyncSender
+from shoal.node.server.replication.positions import Positions
 from shoal.node.server.replication.stamps import REPLICA_IS_AHEAD, Stamps
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
@@ -30,9 +31,15 @@ class PsyncServer:
     """Manages replicas from their first REPLCONF until they disconnect."""
 
     def __init__(
-        self, context: ServerContext, stream: ReplicationStream, full_sync: FullSyncSender, stamps: Stamps
+        self,
+        context: ServerContext,
+        stream: ReplicationStream,
+        full_sync: FullSyncSender,
+        stamps: Stamps,
+        positions: Positions,
     ) -> None:
         self._context, self._stream, self._full_sync, self._stamps = context, stream, full_sync, stamps
+        self._positions = positions
         self.tell_cluster: Callable[[ReplicaAhead], None] = lambda event: None
         self._by_session_id: dict[int, Replica] = {}
         self._last_ping_ms = context.keyspace.steady_ms
@@ -99,6 +106,8 @@ class PsyncServer:
         if cluster is not None and (
             cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
         ):
+            if replica.node_id in cluster.view.nodes:
+                self._positions.compare_with(replica.node_id, replica.ancestry)
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.durable_state is not None:
             self._check_term(replica, cluster.durable_state.leading)

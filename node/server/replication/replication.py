@@ -79,7 +79,7 @@ class Replication:
         self.lost_writes = LostWrites(context, self.history, self.positions)
         self.last_copy = LastCopy(context, self.history, rdb, self.lost_writes)
         self.full_sync = FullSyncSender(context, stream, rdb, aof)
-        self.psync_server = PsyncServer(context, stream, self.full_sync, self.stamps)
+        self.psync_server = PsyncServer(context, stream, self.full_sync, self.stamps, self.positions)
         self.failover = CoordinatedFailover(
             context, stream, blocked, self.follow_primary, self.become_primary
         )

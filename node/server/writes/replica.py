@@ -45,6 +45,7 @@ class Replica:
         self.expected_shard = ""
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.timeline = Timeline()
+        self.ancestry = b""
         self.reads_fork = False
         self.cluster_databases = 1
         self.has_whole_databases = self.reads_own_data = False
