@@ -9,13 +9,15 @@ from pathlib import Path
 import trio
 
 from shoal.cli.console.output import Printer
+from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, NotInClusterModeError
+from shoal.cli.local.journal import Journal
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.single_nodes import configured_password, start_new_node
 from shoal.cli.local.state import require_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
-from shoal.cli.settings.joining import connect_to_new_node, copy_settings
+from shoal.cli.settings.joining import NewNode, connect_to_new_node, copy_settings
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.creation import read_candidate, require_empty, wait_for_voters
@@ -25,6 +27,7 @@ from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.lost_nodes import has_rejoined, is_alone, known_ids
 from shoal.cli.topology.peers import read_peer_address
+from shoal.cli.topology.planned import with_node, with_replica
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
 from shoal.cli.topology.reports import describe_nodes, print_check
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
@@ -83,11 +86,12 @@ async def run_add_node(
             printer.warning(f"{new} is a replica of this shard already, and stays one.")
         elif view.single_shard is not None:
             warn_of_growth(view, printer)
-        local_ids = (
-            () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
-        )
-        await copy_settings(
-            cluster, newcomer, node, primary, printer, only_functions=own_settings, local_ids=local_ids
+        planned = with_node(view, node)
+        if primary is not None:
+            planned = with_replica(planned, node.id, primary.id)
+        await warn_of_plan(cluster, planned, printer)
+        await _copy_settings(
+            cluster, newcomer, node, primary, printer, start_in=start_in, own_settings=own_settings
         )
         if primary is not None:
             await _require_same_durability(link, cluster.connection(primary.id))
@@ -108,6 +112,34 @@ async def run_add_node(
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
     return 0
+
+
+async def _copy_settings(
+    cluster: Cluster,
+    newcomer: NewNode,
+    node: LiveNode,
+    primary: LiveNode | None,
+    printer: Printer,
+    *,
+    start_in: Path | None,
+    own_settings: bool,
+) -> None:
+    """Copy and save the settings. What an interrupted run has copied no longer differs, but is not saved."""
+    local_ids = () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
+    journal = Journal("settings", [node.id])
+    is_resumed = journal.read(bool) is not None
+    journal.save(True)
+    await copy_settings(
+        cluster,
+        newcomer,
+        node,
+        primary,
+        printer,
+        only_functions=own_settings,
+        local_ids=local_ids,
+        is_resumed=is_resumed,
+    )
+    journal.delete()
 
 
 def _lets_nodes_join(view: Topology) -> bool:

@@ -9,13 +9,17 @@ from enum import StrEnum
 import trio
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.local.journal import Journal
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
+from shoal.cli.topology.lost_nodes import known_ids
+from shoal.cli.topology.planned import with_failover
 from shoal.cli.topology.progress import pause_between_polls
 from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import describe_nodes
@@ -24,6 +28,8 @@ from shoal.cluster.slot_sets import ALL_SLOTS
 
 _FORCE_ADVICE = "To promote it without the writes that it has missed, add --force."
 _LINK_WAIT_SECONDS = 3.0
+_PENDING_SECONDS = 5.0
+"""By default, a replica gives up a manual failover after this time."""
 
 
 class Mode(StrEnum):
@@ -46,25 +52,28 @@ async def run_failover(
 ) -> int:
     """Promote `node`, or the best of its replicas. Returns 0 once that serves as the primary."""
     async with open_cluster(seed, credentials) as cluster:
-        replica = await _choose_replica(cluster, cluster.view.find_member(node), mode)
-        if replica.entry.primary_id is None:
-            raise CliError(f"{replica.address} does not know its primary; see shoal why {replica.address}")
-        primary = cluster.view.find_member(replica.entry.primary_id)
-        await _require_possible(cluster, replica, primary, mode)
-        printer.step(f"Promoting {replica.address} in place of {_name_of(primary)}")
-        if mode is not Mode.NORMAL:
-            printer.warning(f"With --{mode}, writes that the replica has not received may be lost.")
+        named = cluster.view.find_member(node)
+        journal = Journal("failover", known_ids(cluster.view.nodes[0]), named.entry.id)
+        promoted = await _find_promoted(cluster, journal, timeout)
+        replica, primary = promoted or await _plan(cluster, named, mode, printer)
+        if promoted:
+            printer.warning(f"An interrupted run of this command has promoted {replica.address} already.")
 
         started = trio.current_time()
         if dry_run:
             printer.line("Simulated only: nothing was changed.")
         else:
-            if mode is not Mode.TAKEOVER:
-                await _wait_for_bus_links(cluster, replica.id, started + min(_LINK_WAIT_SECONDS, timeout / 2))
-            await _request_failover(cluster.connection(replica.id), mode)
-            if not await _wait_until_promoted(cluster, replica.id, started + timeout):
-                raise _timeout_error(replica, mode, timeout)
+            if not promoted:
+                journal.save({"replica": replica.id, "primary": primary.entry.id})
+                try:
+                    await _promote(cluster, replica, mode, timeout)
+                except UnavailableError:
+                    raise  # the request may have arrived
+                except CliError:
+                    journal.delete()  # a later promotion is not this run's work
+                    raise
             await _wait_until_settled(cluster, replica, primary, started + timeout, printer)
+            journal.delete()
         printer.document(
             {
                 "promoted": not dry_run,
@@ -76,6 +85,48 @@ async def run_failover(
             }
         )
     return 1 if printer.errors else 0
+
+
+async def _find_promoted(
+    cluster: Cluster, journal: Journal, timeout: float
+) -> tuple[LiveNode, LiveNode | Unreachable] | None:
+    """Return the replica that an interrupted run has promoted, and its former primary.
+
+    Without this, the same command would find the roles swapped, and swap them back.
+    """
+    view = cluster.view
+    pair = journal.read(lambda saved: (view.find(saved["replica"]), view.find_member(saved["primary"])))
+    if pair is None:
+        return None
+    replica, _ = pair
+    deadline = trio.current_time() + min(_PENDING_SECONDS, timeout)
+    return pair if await _wait_until_promoted(cluster, replica.id, deadline) else None
+
+
+async def _plan(
+    cluster: Cluster, named: LiveNode | Unreachable, mode: Mode, printer: Printer
+) -> tuple[LiveNode, LiveNode | Unreachable]:
+    """Choose and show the replica to promote. Returns it and its primary."""
+    replica = await _choose_replica(cluster, named, mode)
+    if replica.entry.primary_id is None:
+        raise CliError(f"{replica.address} does not know its primary; see shoal why {replica.address}")
+    primary = cluster.view.find_member(replica.entry.primary_id)
+    await _require_possible(cluster, replica, primary, mode)
+    printer.step(f"Promoting {replica.address} in place of {_name_of(primary)}")
+    if mode is not Mode.NORMAL:
+        printer.warning(f"With --{mode}, writes that the replica has not received may be lost.")
+    await warn_of_plan(cluster, with_failover(cluster.view, replica.id), printer)
+    return replica, primary
+
+
+async def _promote(cluster: Cluster, replica: LiveNode, mode: Mode, timeout: float) -> None:
+    """Ask the replica to take over, and wait until it has. Raises CliError."""
+    started = trio.current_time()
+    if mode is not Mode.TAKEOVER:
+        await _wait_for_bus_links(cluster, replica.id, started + min(_LINK_WAIT_SECONDS, timeout / 2))
+    await _request_failover(cluster.connection(replica.id), mode)
+    if not await _wait_until_promoted(cluster, replica.id, started + timeout):
+        raise _timeout_error(replica, mode, timeout)
 
 
 async def _choose_replica(cluster: Cluster, named: LiveNode | Unreachable, mode: Mode) -> LiveNode:

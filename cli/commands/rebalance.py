@@ -4,21 +4,33 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
+from functools import partial
 
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError
+from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
-from shoal.cli.migration.preparation import require_movable, resumed_moves
+from shoal.cli.migration.preparation import (
+    RESUMING,
+    require_movable,
+    resumed_moves,
+    warn_of_emptied_primaries,
+)
+from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, open_cluster
+from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.key_counts import bytes_to_move, keys_to_move
 from shoal.cli.topology.load_plans import plan_by_load
+from shoal.cli.topology.lost_nodes import known_ids
+from shoal.cli.topology.planned import with_moves
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_rebalance
 from shoal.cli.topology.views import Topology
@@ -42,37 +54,79 @@ async def run_rebalance(
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
-        shares = _weights(view, weights, use_empty, printer)
-        moves = resumed_moves(open_slots)
-        slots = _slots_after(view, moves, shares)
-        if by == "slots":
-            moves += plan_rebalance(slots, shares, threshold)
+        named = sorted(f"{view.find_member(text).entry.id}={weight}" for text, weight in weights)
+        request = f"rebalance {by} {threshold} {use_empty} {' '.join(named)}"
+        journal = Journal("slots", known_ids(view.nodes[0]), request)
+        moves = journal.read(partial(remaining_moves, view))
+        if moves is None:
+            shares = _weights(view, weights, use_empty, printer)
+            moves = await _plan(cluster, open_slots, shares, by, threshold)
+            if moves:
+                total = float(sum(shares.values()))
+                printer.step(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
+            elif use_empty:
+                _explain_no_empty_primary(view, printer)
         else:
-            moves += plan_by_load(slots, await _measure(cluster, by), shares, threshold)
+            printer.warning(RESUMING)
         if not moves:
+            if not simulate:
+                journal.delete()
             printer.line(
                 f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold.",
                 "\x1b[33;1m",
             )
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
-        total = float(sum(shares.values()))
-        printer.step(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
-        addresses = {node.id: node.address for node in view.nodes}
-        for move in moves:
-            amount = count(len(move.slots), "slot")
-            printer.line(f"Moving {amount} from {addresses[move.source]} to {addresses[move.target]}")
-        for line in moving_databases(view, moves):
-            printer.line(line)
+        _show_plan(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=simulate)
         await warn_if_too_large(cluster, moves, printer)
+        await warn_of_plan(cluster, with_moves(view, moves), printer)
         if simulate:
             return report_dry_run(moves, printer)
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 1
-        return await run_plan(cluster, moves, printer, options)
+        journal.save(encode_plan(view, moves))
+        status = await run_plan(cluster, moves, printer, options)
+        journal.delete()
+        return status
+
+
+async def _plan(
+    cluster: Cluster,
+    open_slots: Sequence[OpenSlot],
+    shares: Mapping[str, Fraction],
+    by: str,
+    threshold: float,
+) -> list[Move]:
+    """Plan to finish the open slots, and then to even out the rest."""
+    moves = resumed_moves(open_slots)
+    slots = _slots_after(cluster.view, moves, shares)
+    if by == "slots":
+        return moves + plan_rebalance(slots, shares, threshold)
+    return moves + plan_by_load(slots, await _measure(cluster, by), shares, threshold)
+
+
+def _show_plan(view: Topology, moves: Sequence[Move], printer: Printer) -> None:
+    addresses = {node.id: node.address for node in view.nodes}
+    for move in moves:
+        amount = count(len(move.slots), "slot")
+        printer.line(f"Moving {amount} from {addresses[move.source]} to {addresses[move.target]}")
+    for line in moving_databases(view, moves):
+        printer.line(line)
+    warn_of_emptied_primaries(view, moves, printer)
+
+
+def _explain_no_empty_primary(view: Topology, printer: Printer) -> None:
+    """Say how a spare replica, such as a primary that was drained, can get slots again."""
+    if not view.replicas or not all(node.entry.ranges for node in view.primaries):
+        return
+    seed = view.primaries[0].address
+    printer.warning(
+        "No primary is empty: one that gives away its last slot becomes a replica. To make a replica an "
+        f"empty primary, run: shoal del-node {seed} REPLICA && shoal add-node REPLICA {seed}"
+    )
 
 
 async def _measure(cluster: Cluster, by: str) -> dict[int, int]:

@@ -4,21 +4,32 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError
+from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
-from shoal.cli.migration.preparation import require_movable, resumed_moves
+from shoal.cli.migration.preparation import (
+    RESUMING,
+    require_movable,
+    resumed_moves,
+    warn_of_emptied_primaries,
+)
+from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.databases import home_slot_ranges, moving_databases
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import OpenSlot
+from shoal.cli.topology.lost_nodes import known_ids
 from shoal.cli.topology.names import NodeNames
+from shoal.cli.topology.planned import with_moves
 from shoal.cli.topology.reports import format_ranges, print_node
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_named_slots, plan_reshard
@@ -54,23 +65,38 @@ async def run_reshard(
             target = await names.translate(_ask("What is the receiving node ID?", "--to"))
         if not (sources or ranges):
             sources = await names.translate_list(_ask("Source node IDs, comma-separated, or all?", "--from"))
-        destination = view.find_primary(target)
-        donors = _find_sources(view, sources or "all", destination)
-        moves = _plan(donors, destination, count, ranges, open_slots)
-        _show_plan(view, moves, destination, printer)
+        request = f"reshard {count} from {sources} to {view.find_member(target).entry.id}"
+        journal = Journal("slots", known_ids(view.nodes[0]), request)
+        moves = journal.read(partial(remaining_moves, view))
+        if moves is None:
+            destination = view.find_primary(target)
+            donors = _find_sources(view, sources or "all", destination)
+            moves = _plan(donors, destination, count, ranges, open_slots)
+            _show_plan(view, moves, destination, printer)
+        else:
+            printer.warning(RESUMING)
+            if moves:
+                _show_plan(view, moves, view.find(moves[0].target), printer)
         if not moves:
+            if not dry_run:
+                journal.delete()
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
         check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
+        await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
             return report_dry_run(moves, printer)
         if not confirm(printer, "Do you want to proceed with the proposed reshard plan?", assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 1
-        return await run_plan(cluster, moves, printer, options)
+        if not ranges:  # named slots need no journal
+            journal.save(encode_plan(view, moves))
+        status = await run_plan(cluster, moves, printer, options)
+        journal.delete()
+        return status
 
 
 def _find_sources(view: Topology, text: str, destination: LiveNode) -> list[LiveNode]:
@@ -132,6 +158,7 @@ def _show_plan(view: Topology, moves: Sequence[Move], destination: LiveNode, pri
         printer.line(f"    Moving slots {ranges} from {move.source}")
     for line in moving_databases(view, moves):
         printer.line(f"    {line}")
+    warn_of_emptied_primaries(view, moves, printer)
 
 
 def _ask(question: str, option: str) -> str:

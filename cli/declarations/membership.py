@@ -48,7 +48,7 @@ class Create(Command):
         parser.add_argument(
             "--if-needed",
             action="store_true",
-            help="if the cluster exists, reconnect nodes whose addresses changed and wait until it serves",
+            help="wait for the nodes; if their cluster exists, reconnect it and wait until it serves",
         )
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

@@ -28,7 +28,7 @@ class Reshard(Command):
         "  shoal reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7002 --slots 1000 --yes\n"
         "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --ranges 0-99,200\n"
         "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --databases 1\n"
-        "Slots that an interrupted run left open are continued; with the same --ranges, the rest is done."
+        "After an interruption, the same command moves the rest."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:

@@ -23,6 +23,7 @@ from shoal.cli.topology.views import Topology
 from shoal.cluster.plans import Move
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
+from shoal.support.error_texts import KnownError
 
 AGREEMENT_TIMEOUT = 15.0
 TAKEOVER_TIMEOUT = 60.0
@@ -140,8 +141,11 @@ class PlanRunner:
                         left_now = sum(len(move.slots) for move in moves)
                         self.slots_moved += left_before - left_now
                         return moves
-                except (UnavailableError, ReplyError):
+                except UnavailableError:
                     pass  # another node is failing or restarting
+                except ReplyError as refusal:
+                    if KnownError.LOGIN_REFUSED.matches(refusal) or KnownError.PASSWORD.matches(refusal):
+                        raise
                 await trio.sleep(_TAKEOVER_POLL)
         raise error
 

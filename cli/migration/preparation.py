@@ -10,10 +10,13 @@ from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import OpenSlot, check_slots, find_open_slots
 from shoal.cli.topology.liveness import refuse_if_running, require_readable_owners
 from shoal.cli.topology.migrations import wait_for_migrations
+from shoal.cli.topology.planned import with_moves
 from shoal.cli.topology.reports import print_check
+from shoal.cli.topology.views import Topology
 from shoal.cluster.plans import Move
 
 AGREEMENT_TIMEOUT = 5.0
+RESUMING = "An earlier run of this command was interrupted. This one only finishes its plan."
 
 
 async def require_movable(cluster: Cluster, printer: Printer) -> list[OpenSlot]:
@@ -60,6 +63,16 @@ async def _close_finished(cluster: Cluster) -> None:
             closed = True
     if closed:
         await cluster.load()
+
+
+def warn_of_emptied_primaries(view: Topology, moves: Sequence[Move], printer: Printer) -> None:
+    remaining = {node.id for node in with_moves(view, moves).primaries}
+    for node in view.primaries:
+        if node.id not in remaining:
+            printer.warning(
+                f"{node.address} gives away its last slot. It then becomes a replica, unless it has "
+                "cluster-allow-replica-migration no."
+            )
 
 
 def resumed_moves(open_slots: Sequence[OpenSlot]) -> list[Move]:

@@ -58,11 +58,12 @@ async def copy_settings(
     *,
     only_functions: bool,
     local_ids: Collection[str],
+    is_resumed: bool,
 ) -> None:
     """Make `node` like its `primary`, or else like most primaries.
 
     If the tool has started it, `local_ids` names the members that the tool runs too. Nobody has configured
-    such a node, so it becomes an exact copy.
+    such a node, so it becomes an exact copy. With `is_resumed`, it saves even if nothing changes now.
     """
     links = {each.id: cluster.connection(each.id) for each in cluster.view.nodes if each.id != node.id}
     members = await compare([each for each in cluster.view.nodes if each.id in links], links)
@@ -84,6 +85,8 @@ async def copy_settings(
     await copier.copy_users(catalog, new.login, cluster.credentials)
     if new.login != cluster.credentials:
         await authenticate(new.link, cluster.credentials)
+    if is_resumed:
+        copier.changed |= {"directives", "users"}
     if not copier.changed:
         return
     problems = await save_settings(new.link, own, copier.changed, is_own=bool(local_ids))

@@ -32,6 +32,7 @@ class KnownError(Enum):
     """CLIENT KILL knows neither the address nor the user."""
     SAVE_IN_PROGRESS = r"in progress"
     """A snapshot or an AOF rewrite is running."""
+    NO_CONFIG_FILE = r"running without a config file"
     CLUSTER_DISABLED = r"cluster support disabled"
     ONLY_DATABASE_0 = r"^ERR SELECT is not allowed in cluster mode$"
     UNKNOWN_NODE = r"Unknown node"

@@ -211,9 +211,6 @@ def test_the_node_timeout_is_set_everywhere(server_program: Path, tmp_path: Path
 def test_set_timeout_reports_a_node_without_a_configuration_file(made: Started) -> None:
     addresses, _ = made
     done = shoal("set-timeout", addresses[0], "5000")
-    assert done.status == 1
-    assert (
-        f"ERR setting node-timeout for {addresses[0]}: ERR The server is running without a config file"
-        in done.lines
-    )
-    assert redis_cli("set-timeout", addresses[0], "5000")[1][-1] == done.lines[-1]
+    assert (done.status, done.lines[-1]) == (0, f">>> New node timeout set. {len(addresses)} OK, 0 ERR.")
+    assert f"not saved in a configuration file, on {addresses[0]}" in done.out
+    assert ask(addresses[0], "CONFIG", "GET", "cluster-node-timeout")["cluster-node-timeout"] == "5000"

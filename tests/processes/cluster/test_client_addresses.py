@@ -151,6 +151,13 @@ def test_the_external_port_uses_tls_if_the_node_does(tmp_path):
         assert addresses_in_topology(port, authority.client()) == {f"{CLIENT_IP}:{port}"}
 
 
+def test_peer_ports_follow_tls_cluster_and_not_the_asking_connection(tmp_path):
+    authority, plain_port = Authority(tmp_path / "certificates"), free_port()
+    with tls_nodes(tmp_path, authority, *CLUSTER, "--port", str(plain_port)) as (node,):
+        assert f":{node.port}@" in node.ask("CLUSTER", "NODES")
+        assert f":{plain_port}@" in node.ask("CLUSTER", "PEERS")
+
+
 def test_outside_the_nodes_network_the_tool_shows_and_accepts_their_host_names(pair):
     first, second = pair
     seed = f"{HOST}:{external_port(first)}"

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
+from weakref import WeakKeyDictionary
 
 import trio
 import trio.testing
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.output import Printer
+from shoal.cli.local import journal
 from shoal.cli.network.addresses import is_ip
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe import observer, reader
@@ -24,6 +29,7 @@ from tests.sim.nodes.network import Address, Socket
 from tests.sim.nodes.node import Node
 
 _parser = cache(build_parser)
+_journals: WeakKeyDictionary[Cluster, dict[str, bytes]] = WeakKeyDictionary()
 
 
 class ToolKilled(BaseException):
@@ -110,6 +116,18 @@ class _Stream:
         self._received()
 
 
+@contextmanager
+def _own_journals(cluster: Cluster) -> Iterator[None]:
+    """Give the tool only the journals of its earlier runs on this cluster. Equal seeds draw equal IDs."""
+    with TemporaryDirectory() as folder, patch.object(journal, "_folder", lambda: Path(folder)):
+        for name, data in _journals.get(cluster, {}).items():
+            Path(folder, name).write_bytes(data)
+        try:
+            yield
+        finally:
+            _journals[cluster] = {path.name: path.read_bytes() for path in Path(folder).iterdir()}
+
+
 def run_tool(
     cluster: Cluster,
     command: str,
@@ -152,6 +170,7 @@ def run_tool(
         (options.seed,) = options.seeds
     trio._core._run._r.seed(cluster.rng.random())  # trio shuffles its tasks; this is its hook for Hypothesis
     with (
+        _own_journals(cluster),
         patch.object(trio, "open_tcp_stream", connect),
         patch.object(reader, "time", wall_clock),
         patch.object(observer, "time", wall_clock),

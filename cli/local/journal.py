@@ -1,0 +1,60 @@
+"""Records what a command has set out to do, so that the same command can finish it after a kill.
+
+The cluster alone cannot tell whether "move 100 slots" or "fail this node over" is a new request, or the
+repetition of an interrupted one. So a command saves its decision before its first change, and deletes it
+after its last. A journal is only a hint: its reader checks it against the cluster.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from shoal.cli.console.terminal import print_stderr
+from shoal.cli.errors import CliError
+from shoal.cli.json_files import read_json, write_json
+from shoal.cli.local.state import default_root
+
+Decision = TypeVar("Decision")
+
+
+class Journal:
+    """The latest unfinished request of one kind to a set of nodes. A later one replaces it."""
+
+    def __init__(self, kind: str, node_ids: Iterable[str], request: str = "") -> None:
+        digest = hashlib.sha256(",".join(sorted(node_ids)).encode()).hexdigest()
+        self._name = f"{kind}-{digest[:32]}.json"
+        self._request = request
+
+    def read(self, interpret: Callable[[Any], Decision]) -> Decision | None:
+        """Return the decision of an unfinished run of this request. A damaged file counts as none."""
+
+        def interpret_own(saved: Any) -> Decision | None:
+            return interpret(saved["decision"]) if saved["request"] == self._request else None
+
+        try:
+            return read_json(_folder() / self._name, interpret_own)
+        except (CliError, OSError, ValueError):
+            return None
+
+    def save(self, decision: object) -> None:
+        """Save a decision as JSON. If that fails, as in a read-only container, the command goes on."""
+        try:
+            _folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+            write_json(_folder() / self._name, {"request": self._request, "decision": decision})
+        except (CliError, OSError):
+            print_stderr(
+                "Cannot keep a journal, so after an interruption this command would start over. "
+                "Set XDG_STATE_HOME to a writable folder."
+            )
+
+    def delete(self) -> None:
+        with suppress(CliError, OSError):
+            (_folder() / self._name).unlink()
+
+
+def _folder() -> Path:
+    return default_root().with_name("shoal-journals")
