@@ -112,7 +112,7 @@ class ExportSlots:
 
 @dataclass(frozen=True, slots=True)
 class LeaveCluster:
-    """The cluster has let this node go. Reset it, as CLUSTER RESET REDIRECT does."""
+    """The cluster has let this node go. Reset it, as CLUSTER RESET HARD REDIRECT does."""
 
 
 @dataclass(frozen=True, slots=True)

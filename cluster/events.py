@@ -379,7 +379,7 @@ class ReplacePrimary:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """CLUSTER RESET [HARD|SOFT|REDIRECT]."""
+    """CLUSTER RESET [HARD [REDIRECT]|SOFT]."""
 
     hard: bool = False
     redirects: bool = False

@@ -33,6 +33,7 @@ from shoal.cluster.plans import Move
 from shoal.support.error_texts import KnownError
 
 _FORCE_ADVICE = "To remove it and give up that data, add --force."
+_UNKNOWN_OPTION = (KnownError.SYNTAX, KnownError.UNKNOWN_SUBCOMMAND)
 _RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
 """The conditions of a primary that may be waiting for a replica's data."""
 
@@ -133,8 +134,8 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
 
 async def _reset(link: Client, printer: Printer) -> None:
     """Reset the node so that it redirects its clients. Other servers and Shoal before 0.6 cannot do that."""
-    (reply,) = await link.call_many([("CLUSTER", "RESET", "REDIRECT")])
-    if isinstance(reply, ReplyError) and KnownError.SYNTAX.matches(reply):
+    (reply,) = await link.call_many([("CLUSTER", "RESET", "HARD", "REDIRECT")])
+    if isinstance(reply, ReplyError) and any(error.matches(reply) for error in _UNKNOWN_OPTION):
         printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
         expect_ok(await link.call("CLUSTER", "RESET", "SOFT"), "resetting it")
         printer.line("Stop it now: clients that still use it get CLUSTERDOWN.")

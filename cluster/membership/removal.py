@@ -3,8 +3,8 @@
 How it arises: a node is drained and reset while clients still have the old slot map, or have it as a seed.
 Why it matters: a reset node answers CLUSTERDOWN and lists no slots. Some clients refresh their map only after
 MOVED, and others adopt the empty one.
-The rule: CLUSTER RESET REDIRECT keeps a copy of the last view, without this node. Redirects, CLUSTER SLOTS
-and CLUSTER SHARDS use that copy. All else shows an empty node, so that any tool can add it to a cluster.
+The rule: CLUSTER RESET HARD REDIRECT keeps a copy of the last view, without this node. Redirects, CLUSTER
+SLOTS and CLUSTER SHARDS use that copy. All else shows an empty node, so that any tool can add it again.
 Why it ends: the copy is not saved, and `ClusterView` drops it when it gets a node or a slot.
 """
 

@@ -52,7 +52,7 @@ AS_IN_VALKEY_9 = frozenset({"bgsave", "cluster|syncslots"})
 """Redis lacks BGSAVE CANCEL, and uses the other name for a different protocol."""
 AS_IN_VALKEY_92 = frozenset({"exec"})
 """No reference server has these options. See tests/unit/server/commands/test_conditional_exec.py."""
-OWN_OPTIONS = {"cluster|setslot": "NX"}
+OWN_OPTIONS = {"cluster|setslot": "NX", "cluster|reset": "REDIRECT"}
 """A last argument that only Shoal has."""
 DEPRECATION = frozenset({"deprecated_since", "replaced_by", "doc_flags"})
 REAL_VERSION = "7.0.15"

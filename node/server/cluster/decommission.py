@@ -1,4 +1,4 @@
-"""The last step of a node's removal, for both CLUSTER RESET REDIRECT and CLUSTER LEAVE."""
+"""The last step of a node's removal, for both CLUSTER RESET HARD REDIRECT and CLUSTER LEAVE."""
 
 from __future__ import annotations
 

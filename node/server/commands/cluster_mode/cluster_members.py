@@ -75,7 +75,7 @@ def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     cluster = cluster_of(session)
     args = tuple(option.lower() for option in options)
     server = session.server
-    if args == (b"redirect",):
+    if args == (b"hard", b"redirect"):
         decommission(server.context, cluster, server.shared_state)
         return OK
     if args not in ((), (b"hard",), (b"soft",)):

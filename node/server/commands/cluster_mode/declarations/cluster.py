@@ -67,7 +67,7 @@ command(
     group="cluster",
     since="8.0.0",
     complexity="O(1)",
-    summary="Lists the last 32 nodes that this one has forgotten since its start, as lines of CLUSTER NODES.",
+    summary="Returns the lines of CLUSTER NODES for the last 32 forgotten nodes.",
     tips=("nondeterministic_output",),
 )(handler("cluster", "cluster_forgotten"))
 
@@ -315,8 +315,11 @@ command(
     group="cluster",
     since="3.0.0",
     complexity="O(N) for N nodes, plus the time to flush a replica's dataset.",
-    summary="Makes this node forget its cluster. HARD and REDIRECT give it a new ID.",
-    arguments=(one_of("hard_soft", token("HARD"), token("SOFT"), token("REDIRECT"), optional=True),),
+    summary="Makes this node forget its cluster and, with HARD, take a new ID.",
+    arguments=(
+        one_of("hard_soft", token("HARD"), token("SOFT"), optional=True),
+        token("REDIRECT", optional=True),
+    ),
 )(handler("cluster_members", "cluster_reset"))
 
 command(
