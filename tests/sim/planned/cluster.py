@@ -104,8 +104,8 @@ class PlannedCluster(Cluster):
 
     def replicas_of(self, primary: Node) -> list[Node]:
         followed = {node: node.view.myself.primary for node in self.members}
-        primary_id = self.leaving.get(primary, primary.id)
-        return [node for node, known in followed.items() if known is not None and known.id == primary_id]
+        ids = (primary.id, self.leaving.get(primary))
+        return [node for node, known in followed.items() if known is not None and known.id in ids]
 
     def neighbors_of(self, node: Node) -> list[Node]:
         """The node, its shard, and the shards with which it exchanges slots."""
