@@ -44,6 +44,8 @@ SENT = b"sent="
 PREFIXES = (IN_DOUBT, SETTLED, SENT)
 MAX_SENT_RECORDS = 256
 """How many concurrent MIGRATEs are covered in a crash."""
+MAX_SENT_BYTES = 1 << 20
+"""Older records are dropped beyond this size, because parsing them would stall a promotion."""
 INHERIT = (b"CLUSTER", b"SYNCSLOTS", b"CAPA", b"IN-DOUBT")
 """The command that passes doubts to a migration's target. An older release ignores or refuses it."""
 
@@ -180,6 +182,8 @@ class DoubtLog:
         """Make a change, and append it to the AOF."""
         if argument.startswith(SENT):
             self._sent.append(argument)
+            while len(self._sent) > 1 and sum(map(len, self._sent)) > MAX_SENT_BYTES:
+                self._sent.popleft()
         else:
             self._change(argument)
         self._propagation.flush()

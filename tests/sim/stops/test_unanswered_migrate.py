@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.node.server.cluster.doubt_log import DoubtLog
+from shoal.node.server.cluster.doubt_log import MAX_SENT_BYTES, DoubtLog
 from tests.sim.nodes import gray_faults
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PORT
@@ -410,3 +410,16 @@ def test_an_outdated_key_that_a_crash_brought_back_does_not_delete_newer_writes(
     assert move.pop() == "job"
     assert move.migrate(JOBS, options=options) == "NOKEY"
     assert move.follow_redirect("LINDEX", JOBS, -1) == "next"
+
+
+def test_a_promotion_reads_only_the_latest_of_large_batches():
+    move = Move()
+    keys = [f"{JOBS}{number}".ljust(MAX_SENT_BYTES // 2, "x") for number in range(2)]
+    move.abort()
+    move.ask_all(move.source, [("SET", key, 1) for key in keys])
+    move.ask(move.source, *SETSLOT, "MIGRATING", move.target.id)
+    for key in keys:
+        assert "MOVED" in move.migrate(key)
+    move.fail_over(0)
+    in_doubt = move.source.server.context.keys_in_doubt
+    assert [key.encode() in in_doubt for key in keys] == [False, True]
