@@ -154,6 +154,10 @@ class Dataset(Protocol):
         """Whether the ancestry has any write. That of a node which has lost its files has none."""
         ...
 
+    def has_compared(self, replica_id: str) -> bool:
+        """Whether a refused PSYNC has shown this replica's position, so that `is_behind` is exact."""
+        ...
+
     def is_behind(self, replica_id: str, offset: int) -> bool:
         """Whether the loaded files are older than the data of a replica that reports this offset."""
         ...

@@ -52,6 +52,8 @@ class FailoverContext(SlotContext):
         self.feigned_failure = FeignedFailure()
         self.emptied_start_ms: int | None = None
         """When this primary restarted from files in which all keys are deleted, while it refuses PSYNC."""
+        self.failed_before_start: frozenset[str] = frozenset()
+        """The replicas that nodes.conf listed as failed at that time."""
         self.resignation: Resignation | None = None
         self.why_not_serving = ""
         """The fault that would stop writes while this node is a primary, from the last `HealthChanged`."""

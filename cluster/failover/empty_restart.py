@@ -18,7 +18,8 @@ The rule:
   if a replica reports a greater one, which shows that its whole folder is old.
 - A primary whose files show earlier writes has not lost them: it was *emptied*. An older replica would bring
   the deleted keys back. So after a crash it only refuses PSYNC at first, in which each replica shows its
-  ancestry. It feigns failure if one is ahead of its files.
+  ancestry. It feigns failure if one is ahead of its files. An offset on the cluster bus may belong to another
+  replication ID, so it decides only if no PSYNC comes in time.
 Why it ends: if no replica with data has been heard for three node timeouts plus the time for an election, the
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
@@ -61,6 +62,7 @@ def start(context: FailoverContext) -> None:
     elif context.dataset.has_had_writes():
         context.view.refuses_psync = True
         context.emptied_start_ms = context.now_ms
+        context.failed_before_start = frozenset(node.id for node in context.myself.replicas if node.fail)
     else:
         feign_failure_if_empty(context)
 
@@ -121,8 +123,8 @@ def _yield_or_serve(context: FailoverContext) -> None:
     is_in_doubt = _may_have_lost_all_keys(context)
     must_wait = bool(awaited_replicas(context))
     if context.emptied_start_ms is not None:
-        is_in_doubt = _may_unheard_replica_be_ahead(context)
-        must_wait |= is_in_doubt and context.now_ms < context.emptied_start_ms + _grace_ms(context)
+        is_in_doubt = _may_unheard_replica_be_ahead(context) or bool(_uncompared_replicas(context))
+        must_wait |= is_in_doubt and _awaits_psync(context)
     context.view.refuses_psync = must_wait
     if any(
         node.data_received_ms >= context.feigned_failure.since_ms for node in _replicas_with_data(context)
@@ -132,13 +134,28 @@ def _yield_or_serve(context: FailoverContext) -> None:
         context.record_own(Kind.ROLE, SERVES_EMPTY, Tag.SERVES_EMPTY)
 
 
-def _may_unheard_replica_be_ahead(context: Context) -> bool:
+def _awaits_psync(context: FailoverContext) -> bool:
+    """Whether an emptied primary still gives its replicas time to show their ancestry."""
+    start_ms = context.emptied_start_ms
+    return start_ms is not None and context.now_ms < start_ms + _grace_ms(context)
+
+
+def _uncompared_replicas(context: FailoverContext) -> list[Node]:
+    """Return an emptied primary's replicas that have reported data, but have yet to send PSYNC."""
+    if context.emptied_start_ms is None:
+        return []
+    holders = [node for node in context.myself.replicas if node.replication_offset > context.offset]
+    return [node for node in holders if not context.dataset.has_compared(node.id)]
+
+
+def _may_unheard_replica_be_ahead(context: FailoverContext) -> bool:
     """Whether an emptied primary has a replica to wait for.
 
-    A snapshot may be of any age. An AOF lacks only its last moments, so a failed replica is not awaited.
+    A snapshot may be of any age. An AOF lacks only its last moments, so a replica that had failed before the
+    crash is not awaited.
     """
     unheard = [node for node in context.myself.replicas if not node.data_received_ms]
-    return any(not (node.fail and context.settings.has_aof) for node in unheard)
+    return any(not (node.id in context.failed_before_start and context.settings.has_aof) for node in unheard)
 
 
 def _may_have_lost_all_keys(context: Context) -> bool:
@@ -158,7 +175,8 @@ def awaited_replicas(context: FailoverContext) -> list[Node]:
     if settings.has_aof and context.data_shard:
         return []  # the AOF shows that the keys were deleted
     unheard = [node for node in context.myself.replicas if not node.data_received_ms]
-    return [node for node in unheard + _replicas_with_data(context) if not view.is_address_reused(node)]
+    awaited = dict.fromkeys(unheard + _uncompared_replicas(context) + _replicas_with_data(context))
+    return [node for node in awaited if not view.is_address_reused(node)]
 
 
 def _continue_feigning(context: FailoverContext) -> None:
@@ -204,6 +222,8 @@ def _is_ahead(context: FailoverContext, replica: Node) -> bool:
         return False
     if context.emptied_start_ms is None:
         return True
+    if _awaits_psync(context) and not context.dataset.has_compared(replica.id):
+        return False
     return context.dataset.is_behind(replica.id, replica.replication_offset)
 
 

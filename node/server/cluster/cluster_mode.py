@@ -125,6 +125,9 @@ class KeyCounts:
     def has_had_writes(self) -> bool:
         return any(segment.has_writes for segment in self._replication.positions.segments())
 
+    def has_compared(self, replica_id: str) -> bool:
+        return self._replication.positions.has_compared(replica_id)
+
     def is_behind(self, replica_id: str, offset: int) -> bool:
         return self._replication.positions.is_behind(replica_id, offset)
 

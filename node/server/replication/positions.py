@@ -281,14 +281,17 @@ class Positions:
         last_writes = self._list_last_writes(segments[-1]) or LastWrites()
         return format_segments(segments) + b"/" + format_last_writes(last_writes)
 
-    def compare_with(self, replica_id: str, offer: bytes) -> None:
-        """Note whether a replica's `offer` is ahead of our dataset."""
+    def compare_with(self, replica_id: str, offer: bytes, replid: str, offset: int) -> None:
+        """Note whether a replica's `offer` is ahead of our dataset. Without one, its position decides."""
         ancestry, _, last_writes = offer.partition(b"/")
-        if theirs := parse_segments(ancestry):
-            self._is_behind[replica_id] = is_behind(self.segments(), theirs, parse_last_writes(last_writes))
+        theirs = parse_segments(ancestry) or [Segment(replid, offset, written=offset)]
+        self._is_behind[replica_id] = is_behind(self.segments(), theirs, parse_last_writes(last_writes))
+
+    def has_compared(self, replica_id: str) -> bool:
+        return replica_id in self._is_behind
 
     def is_behind(self, replica_id: str, offset: int) -> bool:
-        """Whether a replica is ahead of our dataset. If it has shown no ancestry, its offset decides."""
+        """Whether a replica is ahead of our dataset. If it has sent no PSYNC, its offset decides."""
         if replica_id in self._is_behind:
             return self._is_behind[replica_id]
         ends = [segment.end for segment in self.segments() if segment.has_writes]

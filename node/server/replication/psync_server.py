@@ -27,6 +27,10 @@ if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
 
 
+def _has_address_of(replica: Replica, node: Node) -> bool:
+    return replica.port != 0 and node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port)
+
+
 class PsyncServer:
     """Manages replicas from their first REPLCONF until they disconnect."""
 
@@ -64,6 +68,7 @@ class PsyncServer:
     def psync(self, session: Session, replid: str, offset: int) -> None:
         """Start a partial resync at `offset` if possible, otherwise a full sync."""
         replica, history = self.replica_of(session), self._stream.history
+        self._compare_with(replica, replid, offset - 1)
         self._check_can_serve(replica)
         self._stamps.advance()  # a snapshot needs the gap
         if history.continues(replid, offset):
@@ -87,6 +92,17 @@ class PsyncServer:
         replica.speaks_psync = False
         self._begin_full_sync(replica)
 
+    def _compare_with(self, replica: Replica, replid: str, offset: int) -> None:
+        """While this primary refuses PSYNC, note whether a member has newer data than its files."""
+        cluster = self._context.cluster
+        if cluster is None or not cluster.view.refuses_psync:
+            return
+        if replica.node_id:
+            require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
+        for node in cluster.view.others():
+            if node.id == replica.node_id or (not replica.node_id and _has_address_of(replica, node)):
+                self._positions.compare_with(node.id, replica.ancestry, replid, offset)
+
     def _check_can_serve(self, replica: Replica) -> None:
         """The five checks after the first protect what may be the last copy of a shard's data.
 
@@ -106,8 +122,6 @@ class PsyncServer:
         if cluster is not None and (
             cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
         ):
-            if replica.node_id in cluster.view.nodes:
-                self._positions.compare_with(replica.node_id, replica.ancestry)
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.durable_state is not None:
             self._check_term(replica, cluster.durable_state.leading)
@@ -139,10 +153,7 @@ class PsyncServer:
         cluster = self._context.cluster
         if cluster is None or replica.expected_primary or not self._context.keyspace.whole_databases:
             return False
-        return replica.port != 0 and any(
-            node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port)
-            for node in cluster.view.nodes.values()
-        )
+        return any(_has_address_of(replica, node) for node in cluster.view.nodes.values())
 
     def _check_term(self, replica: Replica, leading: Term | None) -> None:
         marker = self._stream.marker

@@ -60,7 +60,7 @@ def test_it_does_not_yield_to_a_greater_offset_from_before_its_previous_crash():
     check_stays_empty(cluster, primary, replica)
 
 
-@pytest.mark.parametrize("replica_state", ["running", "stopped", "killed"])
+@pytest.mark.parametrize("replica_state", ["running", "stopped", "killed", "late"])
 def test_it_yields_to_a_replica_that_is_one_write_ahead(replica_state):
     cluster, primary, replica = start(EVERYSEC)
     cluster.ask(primary, "DEL", KEY)
@@ -74,8 +74,13 @@ def test_it_yields_to_a_replica_that_is_one_write_ahead(replica_state):
         replica.start()
     elif replica_state == "killed":
         restart(replica)
+    elif replica_state == "late":
+        replica.kill()
     primary.storage.files = old_files
     primary.start()
+    if replica_state == "late":
+        cluster.run(3000)  # it is marked FAIL meanwhile
+        replica.start()
     assert first_read(cluster) == "new"
 
 
@@ -90,3 +95,21 @@ def test_the_offset_decides_for_a_replica_that_shows_no_ancestry(is_ahead, monke
     if not is_ahead:
         replica.start()
     assert first_read(cluster) == ("new" if is_ahead else None)
+
+
+@pytest.mark.parametrize("replica_kind", ["late", "without ancestry"])
+def test_it_yields_to_a_smaller_offset_from_after_its_previous_crash(replica_kind, monkeypatch):
+    cluster, primary, replica = start(SNAPSHOTS)
+    cluster.ask_all(primary, [("SET", KEY, "x" * 5000), ("DEL", KEY), ("WAIT", 1, 0), ("SAVE",)])
+    restart(primary)
+    check_stays_empty(cluster, primary, replica)
+    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("WAIT", 1, 0)]) == ["OK", 1]
+    if replica_kind == "late":
+        shut_down(cluster, replica)
+        restart(primary)
+        cluster.run(3000)
+        replica.start()
+    else:
+        monkeypatch.setattr(Positions, "offer", lambda self: b"")
+        restart(primary)
+    assert first_read(cluster) == "new"

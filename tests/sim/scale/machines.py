@@ -33,6 +33,9 @@ class SomeKeys:
     def has_had_writes(self) -> bool:
         return False
 
+    def has_compared(self, replica_id: str) -> bool:
+        return True
+
     def is_behind(self, replica_id: str, offset: int) -> bool:
         return True
 
