@@ -60,7 +60,7 @@ async def run_del_node(
             _check_can_forget(cluster, node)
             if not force:
                 await _check_owes_nothing(cluster, node)
-        moves = await _plan_drain(cluster, node, printer) if _is_member(cluster, node) else []
+        moves = await _plan_drain(cluster, node, printer) if _is_member(node, cluster) else []
         if moves:
             check_may_split(cluster.view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
@@ -96,7 +96,7 @@ async def _find_node(cluster: Cluster, text: str) -> LiveNode | Unreachable | Al
         return former
 
 
-def _is_member(cluster: Cluster, node: LiveNode | Unreachable | AlreadyReset) -> TypeGuard[LiveNode]:
+def _is_member(node: LiveNode | Unreachable | AlreadyReset, cluster: Cluster) -> TypeGuard[LiveNode]:
     """Whether the node answers, and the seed still lists it."""
     return isinstance(node, LiveNode) and any(each.id == node.id for each in cluster.view.nodes)
 
