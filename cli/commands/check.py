@@ -6,23 +6,29 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.local.voting import majority_warnings
+from shoal.cli.diagnosis import briefs
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.rules import run_rules
+from shoal.cli.diagnosis.service import (
+    GRACE_SECONDS,
+    find_outages,
+    limited_nodes,
+    lost_redundancy,
+    wait_for_service,
+)
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.observe.cluster_poll import ClusterPoll, poll_from_view
 from shoal.cli.settings.differences import Comparison, Difference, compare
 from shoal.cli.settings.eviction import eviction_risks
-from shoal.cli.topology.advice import advise, advise_on_migration
-from shoal.cli.topology.conditions import InfoByNode, reported_conditions
+from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.durability import DurableProblem, find_durable_problems
-from shoal.cli.topology.health import check_slots
+from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
-from shoal.cli.topology.lost_nodes import lost_node_warnings
 from shoal.cli.topology.migrations import Migration, running_migrations
-from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, wait_for_service
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
 from shoal.cli.topology.views import Topology
-from shoal.cli.topology.zones import Zones, read_zones, zone_warnings
+from shoal.cluster.slot_sets import bits_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -32,7 +38,6 @@ class _Facts(NamedTuple):
     states: InfoByNode
     key_counts: KeyCounts | None
     migrations: list[Migration]
-    zones: Zones
     settings: Comparison
 
 
@@ -56,43 +61,44 @@ async def run_check(
     print_summary(view, printer)
     print_check(view, health, printer, owners=search_multiple_owners)
     are_slots_sound = health.sound and not (search_multiple_owners and health.multiple_owners)
-    migrations = [advise_on_migration(view, each) for each in facts.migrations]
-    advice = advise(view, health) + migrations
-    for each in advice:
-        printer.line(str(each))
-    outages = find_outages(view, states)
-    durable = _check_durability(view, states, printer)
-    warnings = [*lost_node_warnings(view), *majority_warnings(view), *zone_warnings(view, facts.zones)]
-    warnings += _redundancy_warnings(view, states)
+
+    poll = poll_from_view(view, states, facts.migrations)
+    findings = run_rules(poll)
+    outages = find_outages(poll)
+    migrations = list(briefs.migration_lines(poll, findings))
+    broken = briefs.slot_lines(poll, findings)
+    problems = [*broken, *_stray_lines(view, health), *migrations]
+    for line in problems:
+        printer.line(str(line))
+    durable = [each for each in findings if each.cause.startswith("durable-")]
+    for finding in durable:
+        show = printer.warning if finding.is_warning else printer.error
+        show(str(finding))
+    warnings = list(briefs.availability_lines(poll, findings))
+    warnings += (briefs.condition_line(poll, each) for each in lost_redundancy(poll))
     for text in warnings:
         printer.warning(text)
-    has_durable_outage = any(each.is_outage for each in durable)
-    has_displaced_owner = any(entry.ranges for entry in view.displaced)
-    can_fix_help = not (has_durable_outage or health.unchecked or has_displaced_owner)
-    if can_fix_help and not are_slots_sound:
+    fix = f"shoal fix {seed}"
+    has_durable_outage = any(each.can_stop_cluster for each in durable)
+    if not (are_slots_sound or has_durable_outage) and all(line.command == fix for line in broken):
         search = " --search-multiple-owners" if search_multiple_owners else ""
-        printer.line(f"Unless a reshard or failover is under way, repair this with: shoal fix {seed}{search}")
-    if any(lost.entry.id not in health.running_but_unreachable for lost in view.unreachable):
-        printer.warning("Not all nodes answer. Start them, or remove them with shoal del-node.")
-    reasons = _check_conditions(view, states, outages, printer, strict=strict) if are_slots_sound else []
+        printer.line(f"Unless a reshard or failover is under way, repair this with: {fix}{search}")
+    _print_down_nodes(view, findings, printer)
+    reasons = _print_conditions(poll, outages, printer, strict=strict) if are_slots_sound else []
     absences = list(_absences(view, states)) if strict else []
     for text in absences:
         printer.error(text)
     differences = _check_settings(facts.settings, printer, strict=strict)
-    has_durable_problem = any(each.fails_check for each in durable)
+    has_durable_problem = not all(each.is_warning for each in durable)
     has_stuck_migration = any(each.command for each in migrations)
     sound = are_slots_sound and not (outages or has_durable_problem or has_stuck_migration)
-    problems = [each.describe() for each in advice]
-    findings: list[Json] = [
-        {"cause": each.cause, "summary": each.summary, "advice": each.full_advice(view)} for each in durable
-    ]
     printer.document(
         {
             "sound": sound,
-            "problems": problems,
-            "outages": [each.describe() for each in outages],
-            "reasons": reasons,
-            "durable": findings,
+            "problems": [line.describe() for line in problems],
+            "outages": [briefs.describe_outage(poll, each) for each in outages],
+            "reasons": list(map(_describe, reasons)),
+            "durable": list(map(_describe, durable)),
             "availability": list(warnings),
             "differences": [each.describe() for each in differences],
             **describe_health(health),
@@ -110,47 +116,39 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
         states=states,
         key_counts=await count_everywhere(cluster, range(SLOT_COUNT)) if with_key_counts else None,
         migrations=await running_migrations(cluster),
-        zones=await read_zones(list(links.values())),
         settings=await compare(cluster.view.nodes, links),
     )
 
 
-def _check_durability(view: Topology, states: InfoByNode, printer: Printer) -> list[DurableProblem]:
-    problems = list(find_durable_problems(view, states))
-    for each in problems:
-        show = printer.error if each.fails_check else printer.warning
-        show(f"{each.summary} {each.full_advice(view)}")
-    return problems
+def _describe(finding: Finding) -> Json:
+    return {"cause": finding.cause, "summary": finding.summary, "advice": finding.full_advice}
 
 
-def _check_conditions(
-    view: Topology, states: InfoByNode, outages: Sequence[Outage], printer: Printer, *, strict: bool
-) -> list[Json]:
-    """Print each node's outage, or else its first condition that limits its service or its readiness.
-
-    An outage is a primary that answers, but serves no keys or completes no writes.
-    `_absences` reports the unlinked replicas.
-    """
-    stopped = {outage.primary.id: outage.condition for outage in outages}
-    found: list[Json] = []
-    for node in view.nodes:
-        conditions = reported_conditions(states.get(node.id, {})).values()
-        limiting = (each for each in conditions if not each.is_background_only and each.code != "not-in-sync")
-        if condition := stopped.get(node.id) or next(limiting, None):
-            summary = condition.summary(node.address)
-            show = printer.error if strict or node.id in stopped else printer.warning
-            show(f"{summary} See shoal why {node.address}")
-            found.append({"cause": condition.code, "summary": summary, "advice": condition.remedy})
-    return found
+def _stray_lines(view: Topology, health: Health) -> Iterator[briefs.SlotLine]:
+    """Name the slots in which only the count of --search-multiple-owners has found a problem."""
+    opened = bits_of(each.slot for each in health.open_slots)
+    reported = opened | view.contested_bits | ranges_to_bits(health.uncovered)
+    if strays := bits_of(health.multiple_owners) & ~reported:
+        command = f"shoal fix {view.seed} --search-multiple-owners"
+        yield briefs.SlotLine(strays, "have keys outside their owner", command)
 
 
-def _redundancy_warnings(view: Topology, states: InfoByNode) -> Iterator[str]:
-    """Name the failed disks and stalled replicas, which clients may notice only after the next failure."""
-    for node in view.nodes:
-        for condition in reported_conditions(states.get(node.id, {})).values():
-            if condition.reduces_redundancy:
-                summary = node.with_addresses(condition.summary(node.address))
-                yield f"{summary} See shoal why {node.address}"
+def _print_down_nodes(view: Topology, findings: Sequence[Finding], printer: Printer) -> None:
+    silent = {lost.entry.id for lost in view.unreachable}
+    if down := [each for each in findings if each.cause == "node-down" and silent.issuperset(each.nodes)]:
+        removal = ", or remove them with shoal del-node" if all(each.last_resort for each in down) else ""
+        printer.warning(f"Not all nodes answer. Start them{removal}.")
+
+
+def _print_conditions(
+    poll: ClusterPoll, outages: Sequence[Finding], printer: Printer, *, strict: bool
+) -> list[Finding]:
+    """Print and return each node's outage, or else what limits it."""
+    by_node = {finding.nodes[0]: finding for finding in (*limited_nodes(poll), *outages)}
+    for finding in by_node.values():
+        show = printer.error if strict or finding in outages else printer.warning
+        show(briefs.condition_line(poll, finding))
+    return list(by_node.values())
 
 
 def _absences(view: Topology, states: InfoByNode) -> Iterator[str]:

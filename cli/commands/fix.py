@@ -9,12 +9,16 @@ from functools import partial
 
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis import briefs
+from shoal.cli.diagnosis.rules import run_rules
+from shoal.cli.diagnosis.service import GRACE_SECONDS, find_outages, wait_for_service
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.migration.conflicts import PREFIX, Conflict
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Credentials
+from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.repair import lost_nodes, reset_seed
 from shoal.cli.repair.plan import (
     Repair,
@@ -26,14 +30,14 @@ from shoal.cli.repair.plan import (
 from shoal.cli.repair.slot_repair import Repairer
 from shoal.cli.repair.stray_keys import name_strays
 from shoal.cli.repair.successors import find_successors, missing_targets, parse_shards
-from shoal.cli.topology.advice import advise_on_migration
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import count_everywhere
+from shoal.cli.topology.liveness import is_held_failed
 from shoal.cli.topology.migrations import wait_for_migrations
-from shoal.cli.topology.outages import GRACE_SECONDS, Outage, find_outages, read_states, wait_for_service
+from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.reports import (
     describe_health,
     describe_nodes,
@@ -151,23 +155,25 @@ async def _report_without_repair(
     return 0 if health.sound and not (repairs or outages) else 1
 
 
-async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Outage]:
+async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Json]:
     """Report the shards that do not serve despite a sound slot map. A repair gets time to take effect."""
     if not check_slots(cluster.view).sound:
         return []
     states = await wait_for_service(cluster, _RECOVERY_TIMEOUT if has_acted else GRACE_SECONDS)
     if not check_slots(cluster.view).sound:
         printer.error(f"A node has failed, or slots have moved meanwhile. See shoal check {cluster.seed}")
-    outages = find_outages(cluster.view, states)
+    poll = poll_from_view(cluster.view, states)
+    outages = find_outages(poll)
     for outage in outages:
-        printer.error(str(outage))
-    return outages
+        printer.error(briefs.condition_line(poll, outage))
+    return [briefs.describe_outage(poll, outage) for outage in outages]
 
 
 async def _wait_until_stable(cluster: Cluster, printer: Printer, options: MigrateOptions) -> None:
     """Let the nodes finish their migrations and agree. Raises CliError if a repair would be unsafe."""
     if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
-        details = [str(advise_on_migration(cluster.view, each)) for each in stalled]
+        poll = poll_from_view(cluster.view, {}, stalled)
+        details = [str(line) for line in briefs.migration_lines(poll, run_rules(poll))]
         raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
     await lost_nodes.require_down(cluster)
@@ -258,12 +264,14 @@ async def _diagnose(
 
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
     lost = lost_nodes.absent_owners(view)
+    last_resort = " Do not use --fix-with-unreachable-masters before the cluster has marked them as failed."
+    if all(is_held_failed(view, node_id) for node_id in lost):
+        last_resort = " If they are gone for good, use --fix-with-unreachable-masters."
     printer.error(
         f"{count(len(lost), 'primary')} {'does' if len(lost) == 1 else 'do'} not answer, and fixing "
         f"{count(len(repairs), 'slot')} without all primaries is dangerous: "
         "their slots would be given to other nodes, and their keys lost when they come back. "
-        "Start them, or wait for their replicas to take over. If they are gone for good, use "
-        "--fix-with-unreachable-masters."
+        f"Start them, or wait for their replicas to take over.{last_resort}"
     )
     printer.document(_document(view, check_slots(view), repairs, 0))
 
@@ -287,14 +295,15 @@ def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printe
     If they were closed, clients would write those keys again, and each would have two values when the node
     returns.
     """
+    last_resort = " If it is gone for good, use --fix-with-unreachable-masters; these keys are lost then."
     for lost in view.unreachable:
         slots = [repair.slot for repair in repairs if repair.lost == lost.entry.id]
         if slots:
             printer.error(
                 f"Slots {format_ranges(tuple(slot_ranges(slots)))} stay open: they were on their way to "
                 f"{lost}, which does not answer, and nobody has taken over from "
-                "it. Keys that had arrived are only there. Start it and run this again. If it is gone for "
-                "good, use --fix-with-unreachable-masters; these keys are lost then."
+                "it. Keys that had arrived are only there. Start it and run this again."
+                + (last_resort if is_held_failed(view, lost.entry.id) else "")
             )
 
 
@@ -409,11 +418,11 @@ def _document(
     repairs: Sequence[Repair],
     keys_moved: int,
     conflicts: Sequence[Conflict] = (),
-    outages: Sequence[Outage] = (),
+    outages: Sequence[Json] = (),
 ) -> dict[str, Json]:
     return {
         "sound": health.sound and not outages,
-        "outages": [each.describe() for each in outages],
+        "outages": list(outages),
         **describe_health(health),
         "moved_keys": keys_moved,
         "conflicts": [{"key": text_of(each.key), "saved_as": text_of(each.saved_as)} for each in conflicts],

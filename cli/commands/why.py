@@ -24,6 +24,7 @@ from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import describe_event, is_detail
 from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.names import NodeNames
+from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import ranges_of
 
 _EVENTS_SHOWN = 8
@@ -65,8 +66,10 @@ async def run_why(
     ]
     rows = [describe_event(event, poll) for event in events[-_EVENTS_SHOWN:]]
     for fact in subject.facts:
-        printer.line(fact)
-    _print_findings([*problems, *cautions], action, printer)
+        printer.line(poll.topology.with_names(fact))
+    for note in subject.notes:
+        printer.line(note)
+    _print_findings([*problems, *cautions], action, poll.topology, printer)
     if action is not None and (credentials.password is not None or credentials.tls is not None):
         printer.line("The command needs the same login and TLS options as this one.")
     whole = "cluster" if poll.is_cluster else "server"
@@ -82,7 +85,7 @@ async def run_why(
     printer.document(
         {
             "subject": subject.kind,
-            "facts": subject.facts,
+            "facts": [*subject.facts, *subject.notes],
             "databases": [asdict(row) for row in database_rows(poll) if subject.slots >> row.slot & 1],
             "command": action.command if action else "",
             "loses_data": action is not None and action.loses_data,
@@ -94,7 +97,9 @@ async def run_why(
     return 1 if problems else 0
 
 
-def _print_findings(findings: Sequence[Finding], action: Finding | None, printer: Printer) -> None:
+def _print_findings(
+    findings: Sequence[Finding], action: Finding | None, view: Topology, printer: Printer
+) -> None:
     """Print each cause with its advice, and then one line for each symptom.
 
     Of the commands that can lose data, only that of `action` is shown, and after all other advice.
@@ -102,7 +107,7 @@ def _print_findings(findings: Sequence[Finding], action: Finding | None, printer
     causes = [each for each in findings if not each.is_symptom] or findings
     for finding in causes:
         printer.line()
-        _print_summary(finding, printer)
+        _print_summary(finding, view, printer)
         for line in (*finding.evidence, f"What to do: {finding.advice}"):
             printer.line(f"   {line}")
         if finding.safe_command:
@@ -117,12 +122,12 @@ def _print_findings(findings: Sequence[Finding], action: Finding | None, printer
         printer.line()
         printer.step("Related")
         for finding in symptoms:
-            _print_summary(finding, printer)
+            _print_summary(finding, view, printer)
 
 
-def _print_summary(finding: Finding, printer: Printer) -> None:
+def _print_summary(finding: Finding, view: Topology, printer: Printer) -> None:
     show = printer.warning if finding.is_warning else printer.error
-    show(finding.summary)
+    show(view.with_names(finding.summary))
 
 
 async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:

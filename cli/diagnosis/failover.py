@@ -5,16 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.finding import Finding, LastResort
 from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, is_down
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
-from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.remedies import (
-    LastResort,
     shell_command,
 )
 from shoal.cluster.quorum import majority
@@ -59,23 +57,6 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
     )
 
 
-def durable_shards(poll: ClusterPoll) -> Iterator[Finding]:
-    """Report the durable shards that have no leader or no write quorum, or whose settings differ."""
-    for problem in find_durable_problems(poll.topology, poll.states):
-        if problem.cause == "durable-no-spare":  # that may be the operator's choice
-            continue
-        yield Finding(
-            problem.cause,
-            poll.with_addresses(problem.summary),
-            [],
-            poll.with_addresses(problem.advice),
-            problem.nodes,
-            can_stop_cluster=problem.is_outage,
-            safe_command=problem.safe_command,
-            last_resort=forced_repair(poll) if problem.lost else None,
-        )
-
-
 def stalled_failovers(poll: ClusterPoll) -> Iterator[Finding]:
     """Explain for each failed primary why none of its replicas has taken over."""
     for primary in poll.owners:
@@ -101,7 +82,8 @@ def stalled_failovers(poll: ClusterPoll) -> Iterator[Finding]:
 def _has_failed(poll: ClusterPoll, primary: Member) -> bool:
     """Whether a primary is marked FAIL and still silent, or has lost both its address and its replicas."""
     for peer in poll.peers_of(primary).values():
-        if peer.has_flagged(primary.id, ["fail"]) and peer.ping_wait_seconds(primary.id) > 0:
+        is_silent = peer.ping_wait_seconds(primary.id) > 0 or is_down(poll, primary)
+        if peer.has_flagged(primary.id, ["fail"]) and is_silent:
             return True
     is_displaced = primary.report is None and "noaddr" in primary.entry.flags  # it gets no more pings
     return is_displaced and ("fail" in primary.entry.flags or not best_replica(poll, primary))
@@ -140,6 +122,7 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     last_resort: LastResort | None = LastResort(
         f"Only if it cannot return, promote {replica}. This loses the writes that the replica has missed",
         shell_command("failover", poll.topology.seed, replica, "--force"),
+        gives_up=[primary.id],
     )
     if "nofailover" in replica.entry.flags:
         cause = "failover-disabled"

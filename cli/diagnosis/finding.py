@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from shoal.cli.topology.remedies import LastResort
+
+class LastResort(NamedTuple):
+    """A command that can lose data. It is always shown after the advice that cannot."""
+
+    warning: str
+    """When to run the command, and what it loses."""
+    command: str
+    gives_up: Sequence[str]
+    """The nodes whose data it abandons. rules.py withholds it until the cluster holds all to have failed."""
+
+    def __str__(self) -> str:
+        return f"{self.warning}: {self.command}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +41,8 @@ class Finding:
     last_resort: LastResort | None = None
     is_symptom: bool = False
     """Whether an earlier finding explains this one (see root_cause.py)."""
+    awaited: frozenset[str] = frozenset()
+    """The nodes that are down, and that keep the problem up until they return or are forgotten."""
     may_be_intended: bool = False
     """Whether this warning is about a set-up that an operator may choose. `shoal why` lists it as a fact."""
 

@@ -1,4 +1,4 @@
-"""Warnings for a cluster that serves, but has lost data or could not survive the loss of a zone."""
+"""Warnings for a cluster that serves, but has lost data."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.cluster_poll import ClusterPoll
-from shoal.cli.topology.zones import zone_warnings
 from shoal.cluster.state.history import Kind, Tag
 
 MEMORY_SECONDS = 24 * 3600
@@ -59,24 +58,5 @@ def discarded_writes(poll: ClusterPoll) -> Iterator[Finding]:
             texts or [f"It {latest}"],
             "Check what clients wrote just before the failure. WAIT or durable mode protects such writes.",
             [member.id],
-            is_warning=True,
-        )
-
-
-def crowded_zones(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn if the loss of one availability zone would stop a shard or the cluster.
-
-    This needs every node's zone, so all must answer. Using a single zone is the operator's choice.
-    """
-    zones = {each.node.address: each.fields.get("availability_zone", "") for each in poll.live.values()}
-    zones = {address: zone for address, zone in zones.items() if zone}
-    is_spread = poll.is_cluster and len(zones) == len(poll.members) and len(set(zones.values())) > 1
-    if is_spread and (risks := list(zone_warnings(poll.topology, zones))):
-        yield Finding(
-            "zone",
-            "The loss of one zone would stop a shard or the cluster.",
-            risks,
-            "Use three zones. To move a primary, send CLUSTER FAILOVER to its replica in another zone.",
-            list(poll.members),
             is_warning=True,
         )

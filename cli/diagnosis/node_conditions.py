@@ -57,7 +57,9 @@ def with_node_conditions(poll: ClusterPoll, findings: list[Finding]) -> list[Fin
             findings = [each for each in findings if each not in mistakes]
             if _is_covered(poll, member, condition, findings):
                 continue
-            finding = _as_finding(poll, member, condition)
+            finding = condition_finding(poll, member, condition)
+            if condition.code == "empty-primary":
+                finding = _advise_on_empty_primary(poll, member, finding)
             if finding.is_warning or condition.code in _CAUSED_BY_PEERS:
                 consequences.append(finding)
             else:
@@ -77,11 +79,11 @@ def _is_covered(poll: ClusterPoll, member: Member, condition: Condition, finding
     return bool(_findings_about(member, findings, _COVERED_BY.get(condition.code, set())))
 
 
-def _as_finding(poll: ClusterPoll, member: Member, condition: Condition) -> Finding:
+def condition_finding(poll: ClusterPoll, member: Member, condition: Condition) -> Finding:
     """Turn a problem that a node reports into a finding. Most are warnings if clients are served."""
     report = poll.live[member]
     why_no_failover = report.recent_event_texts(Kind.NO_ELECTION, member.id)[-1:] if member.slots else []
-    finding = Finding(
+    return Finding(
         condition.code,
         poll.with_addresses(condition.summary(member)),
         why_no_failover,
@@ -92,7 +94,6 @@ def _as_finding(poll: ClusterPoll, member: Member, condition: Condition) -> Find
         is_warning=not (condition.stops_clients or condition.code == "hung-disk"),
         safe_command=condition.command and node_command(report.node.address, *condition.command.split()),
     )
-    return _advise_on_empty_primary(poll, member, finding) if condition.code == "empty-primary" else finding
 
 
 def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Finding) -> Finding:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.finding import Finding, LastResort
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import duration, listing, slot_names
@@ -12,8 +12,6 @@ from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.remedies import (
-    LastResort,
-    abandon_lost_nodes,
     node_command,
     running_spares,
     shell_command,
@@ -60,10 +58,16 @@ def forced_repair(poll: ClusterPoll, *, also_lost: int = 0) -> LastResort:
     for owner in poll.owners:
         if is_down(poll, owner) and best_replica(poll, owner) is None:
             lost_slots |= owner.slots
-    if not lost_slots:
-        return abandon_lost_nodes(poll.topology)
-    loss = f"all keys of {slot_names(lost_slots)}, and any other writes that only those nodes had"
-    return abandon_lost_nodes(poll.topology, loss)
+    loss = "any writes that only they had"
+    if lost_slots:
+        loss = f"all keys of {slot_names(lost_slots)}, and any other writes that only those nodes had"
+    absent = [member for member in poll.members.values() if member.report is None]
+    down = [member for member in absent if is_down(poll, member)]
+    return LastResort(
+        f"Only if the missing nodes are gone for good, go on without them. This loses {loss}",
+        shell_command("fix", poll.topology.seed, "--fix-with-unreachable-primaries", "--yes"),
+        gives_up=[member.id for member in down or absent],
+    )
 
 
 def has_wrong_address(poll: ClusterPoll, member: Member) -> bool:
@@ -96,26 +100,22 @@ def wrong_addresses(poll: ClusterPoll) -> Iterator[Finding]:
                     "Clients and replicas are sent to the announced address",
                 ],
                 f"Correct its {prefix}-announce-ip and {prefix}-announce-port. If they are right, check "
-                "bind, the port mapping and the firewall. The node is not down, so its keys need no repair.",
+                "bind, the port mapping and the firewall. The node is not down, so its keys need no repair."
+                + _replacement_advice(poll, member),
                 [member.id],
-                last_resort=_replace_unreachable_primary(poll, member),
             )
 
 
-def _replace_unreachable_primary(poll: ClusterPoll, primary: Member) -> LastResort | None:
-    """Return the forced failover of a running primary, if a replica cannot connect to it either.
+def _replacement_advice(poll: ClusterPoll, primary: Member) -> str:
+    """Say how to replace a running primary, if a replica cannot connect to it either.
 
     Otherwise the address may be wrong only from here.
     """
-    successor = best_replica(poll, primary)
-    if successor is None or primary.report is not None or not (poll.is_cluster and primary.slots):
-        return None
-    if not any(each.report and each.report.is_link_down for each in poll.replicas_of(primary)):
-        return None
-    return LastResort(
-        f"Only if you cannot correct that, promote {successor}. This loses the writes that it has missed",
-        shell_command("failover", poll.topology.seed, successor, "--force"),
-    )
+    is_replaceable = poll.is_cluster and primary.slots and best_replica(poll, primary)
+    is_blocked = any(each.report and each.report.is_link_down for each in poll.replicas_of(primary))
+    if is_replaceable and is_blocked and primary.report is None:
+        return " If you cannot correct that, stop it cleanly, and ask again how a replica can take over."
+    return ""
 
 
 def unreadable_nodes(poll: ClusterPoll) -> Iterator[Finding]:
@@ -186,6 +186,7 @@ def _go_on_without(poll: ClusterPoll, member: Member) -> LastResort | None:
             f"No replica takes over by itself. To promote one, send REPLICAOF NO ONE to {successor}. "
             "This loses the writes that it has missed",
             node_command(poll.live[successor].node.address, "REPLICAOF", "NO", "ONE"),
+            gives_up=[member.id],
         )
     is_removable = member.id in poll.reference.entries and not (member.slots or poll.replicas_of(member))
     if not is_removable or not poll.live or running_spares(poll.topology, poll.states):
@@ -193,6 +194,7 @@ def _go_on_without(poll: ClusterPoll, member: Member) -> LastResort | None:
     return LastResort(
         "Only if it is gone for good, remove it. The cluster loses that node's copy of the data",
         shell_command("del-node", poll.topology.seed, member.id),
+        gives_up=[member.id],
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -13,6 +14,9 @@ from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.conditions import nodes_named_by
 from shoal.cli.topology.remedies import replica_remedy, shell_command
 from shoal.cli.topology.single_shard import SAFE_NODES, TWO_NODES
+from shoal.cli.topology.views import Topology
+from shoal.cli.topology.zones import Zones, shard_zones
+from shoal.cluster.quorum import majority
 
 
 def too_few_voters(poll: ClusterPoll, *, is_new: bool = False) -> Iterator[Finding]:
@@ -115,3 +119,39 @@ def _is_in_sync(poll: ClusterPoll, replica: Member) -> bool:
     if primary and primary.report and replica.id in nodes_named_by(primary.report.fields, "stalled-replica"):
         return False
     return not is_down(poll, replica) if replica.report is None else not replica.report.is_link_down
+
+
+def crowded_zones(poll: ClusterPoll) -> Iterator[Finding]:
+    """Warn if the loss of one availability zone would stop a shard or the cluster.
+
+    That may be the operator's choice, unless all nodes answer with a zone, and there are several.
+    """
+    zones = {each.node.address: each.fields.get("availability_zone", "") for each in poll.live.values()}
+    zones = {address: zone for address, zone in zones.items() if zone}
+    is_spread = len(zones) == len(poll.members) and len(set(zones.values())) > 1
+    if poll.is_cluster and zones and (risks := list(_zone_risks(poll.topology, zones))):
+        yield Finding(
+            "zone",
+            "The loss of one zone would stop a shard or the cluster.",
+            risks,
+            "Use three zones. To move a primary, send CLUSTER FAILOVER to its replica in another zone.",
+            list(poll.members),
+            is_warning=True,
+            may_be_intended=not is_spread,
+        )
+
+
+def _zone_risks(view: Topology, zones: Zones) -> Iterator[str]:
+    """Name each zone that the cluster could not lose."""
+    for primary in view.primaries:
+        zone, *others = shard_zones(view, primary, zones)
+        if zone is not None and primary.entry.ranges and set(others) <= {zone}:
+            yield f"Zone {zone} holds the whole shard of {primary.address}. Add a replica in another zone."
+    voters = view.voter_ids
+    held = Counter(zones[node.address] for node in view.nodes if node.id in voters and node.address in zones)
+    for zone, votes in held.items():
+        if len(voters) > 1 and len(voters) - votes < majority(len(voters)):
+            yield (
+                f"Zone {zone} holds {votes} of the {len(voters)} nodes that vote. "
+                "If it is lost, the others are no majority, and cannot fail over."
+            )

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from shoal.cli.diagnosis import (
     clients,
+    durability,
     failover,
     hosts,
     layout,
@@ -20,6 +21,7 @@ from shoal.cli.diagnosis import (
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.node_conditions import with_node_conditions
 from shoal.cli.observe.cluster_poll import ClusterPoll
+from shoal.cli.topology.liveness import is_held_failed
 
 Rule = Callable[[ClusterPoll], Iterable[Finding]]
 
@@ -27,7 +29,8 @@ RESILIENCE_RULES: tuple[Rule, ...] = (
     resilience.unreplicated_primaries,
     resilience.too_few_voters,
     resilience.incomplete_single_shard,
-    losses.crowded_zones,
+    resilience.crowded_zones,
+    durability.shards_without_a_spare,
 )
 """The rules that depend on roles and slots, and so can judge a plan."""
 # Causes come before their consequences.
@@ -36,16 +39,16 @@ _RULES = (
     hosts.crash_loops,
     reachability.wrong_addresses,
     reachability.broken_bus_links,
+    slots.stalled_migrations,  # `shoal fix`, which the next rules advise, refuses to run during one
     failover.lost_majority,
     reachability.refused_replicas,
-    failover.durable_shards,
+    durability.durable_shards,
     failover.stalled_failovers,
     slots.uncovered_slots,
     reachability.unreadable_nodes,
     reachability.unlinked_replicas,
     slots.equal_epochs,
     slots.open_slots,
-    slots.stalled_migrations,
     slots.stale_views,
     hosts.full_memory,
     layout.failing_migrations,
@@ -63,7 +66,7 @@ _RESTART_ARTIFACTS = ("wrong-address", "bus-blocked")
 
 def run_rules(poll: ClusterPoll, rules: Iterable[Rule] = _RULES) -> list[Finding]:
     """Return what the rules find in a poll."""
-    return [finding for rule in rules for finding in rule(poll)]
+    return [_without_premature_loss(finding, poll) for rule in rules for finding in rule(poll)]
 
 
 def diagnose(poll: ClusterPoll) -> list[Finding]:
@@ -71,7 +74,15 @@ def diagnose(poll: ClusterPoll) -> list[Finding]:
     findings = with_node_conditions(poll, [each for each in run_rules(poll) if not each.may_be_intended])
     if not any(finding.can_stop_cluster for finding in findings):
         findings += failover.not_serving(poll)
-    return [with_formatted_evidence(finding, poll) for finding in findings]
+    return [with_formatted_evidence(_without_premature_loss(each, poll), poll) for each in findings]
+
+
+def _without_premature_loss(finding: Finding, poll: ClusterPoll) -> Finding:
+    """Withhold a command that gives up a node's data, unless the cluster holds that node to have failed."""
+    given_up = finding.last_resort.gives_up if finding.last_resort else ()
+    if all(is_held_failed(poll.topology, node_id) for node_id in given_up):
+        return finding
+    return replace(finding, last_resort=None)
 
 
 class Diagnosis:

@@ -6,13 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
 
-from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.finding import Finding, LastResort
 from shoal.cli.diagnosis.reachability import forced_repair, is_down
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.remedies import (
-    LastResort,
     node_command,
     shell_command,
 )
@@ -102,6 +101,7 @@ def stray_keys(poll: ClusterPoll) -> Iterator[Finding]:
         trim = LastResort(
             "If the owners have the data, delete the stray keys with TRIMSLOTS. This loses them for good",
             node_command(report.node.address, "TRIMSLOTS", "RANGES", len(bounds) // 2, *bounds),
+            gives_up=(),  # no client can read these keys, and each slot's owner answers
         )
         yield Finding(
             "stray-keys",
@@ -151,18 +151,30 @@ def open_slots(poll: ClusterPoll) -> Iterator[Finding]:
 
 
 def stalled_migrations(poll: ClusterPoll) -> Iterator[Finding]:
-    """Report the atomic migrations whose target is down."""
+    """Report the atomic migrations whose target is down.
+
+    A source that has granted its slots waits for the target's shard, however long that takes.
+    """
     for job in poll.migrations:
         target = poll.members.get(job.target)
-        if target is not None and is_down(poll, target):
-            yield Finding(
-                "stalled-migration",
-                f"The migration of {slot_names(job.slots)} waits for {target}.",
-                [f"Its state is {job.state}", job.message],
-                f"Bring {target} back. For other ways out: shoal check {poll.topology.seed}",
-                [job.source, job.target],
-                job.slots,
-            )
+        if target is None or not is_down(poll, target):
+            continue
+        is_granted = job.state == "failover-granted"
+        forget = LastResort(
+            "Only if its shard is gone for good, forget it. This loses the writes that only that shard had",
+            shell_command("call", poll.topology.seed, "CLUSTER", "FORGET", target.id),
+            gives_up=[each.id for each in (target, *poll.replicas_of(target))],
+        )
+        yield Finding(
+            "stalled-migration",
+            f"The migration of {slot_names(job.slots)} waits for {target}.",
+            [f"Its state is {job.state}", job.message],
+            f"Bring {target} back.",
+            [job.source, job.target],
+            job.slots,
+            last_resort=forget if is_granted else None,
+            awaited=frozenset([target.id] if is_granted else []),
+        )
 
 
 def stale_views(poll: ClusterPoll) -> Iterator[Finding]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from shoal.cli.console.wording import count
@@ -35,6 +36,8 @@ class Subject:
     nodes: frozenset[str]
     """The IDs of the nodes of its shard, or of all nodes."""
     slots: int
+    notes: Sequence[str] = ()
+    """The warnings about a set-up that may be intended, with their advice."""
 
     def is_affected(self, finding: Finding, poll: ClusterPoll) -> bool:
         """Whether a finding concerns this subject. While the cluster is down, its possible causes all do."""
@@ -116,8 +119,8 @@ def _cluster_subject(poll: ClusterPoll) -> Subject:
     answers = f"{len(poll.live)} of {len(poll.members)} nodes answer."
     answers = "The node answers." if len(poll.members) == len(poll.live) == 1 else answers
     facts = [*_single_shard_facts(poll), *_database_facts(poll)] if poll.is_cluster else [_STANDALONE]
-    facts += [str(each) for each in run_rules(poll, RESILIENCE_RULES) if each.may_be_intended]
-    return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS)
+    notes = [str(each) for each in run_rules(poll, RESILIENCE_RULES) if each.may_be_intended]
+    return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS, notes)
 
 
 def _database_facts(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
@@ -170,7 +173,9 @@ def _is_named(member: Member, text: str) -> bool:
         *([member.report.node.address] if member.report else []),
     ]
     is_prefix = len(text) >= _MIN_ID_PREFIX and text.isalnum() and member.id.startswith(text.lower())
-    return is_prefix or any(_is_address(address, text) for address in addresses)
+    return (
+        is_prefix or member.entry.has_name(text) or any(_is_address(address, text) for address in addresses)
+    )
 
 
 def _is_address(address: Address, text: str) -> bool:

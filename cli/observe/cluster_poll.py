@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
@@ -13,7 +13,7 @@ from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cli.topology.liveness import Liveness, liveness
 from shoal.cli.topology.migrations import Migration
-from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS
 
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
@@ -153,19 +153,17 @@ class ClusterPoll:
 
 def poll_from_view(view: Topology, states: InfoByNode, migrations: Sequence[Migration] = ()) -> ClusterPoll:
     """Build a poll from what a command has read or planned. It has no events, rates or clocks."""
-    members = {}
+    reports = {}
     for node in view.nodes:
         fields = {**states.get(node.id, {}), **node.cluster_info}
-        report = NodeReport(node, fields, time=0, round_trip=0, clock=None, migrations=migrations)
-        members[node.id] = Member(node.entry, node.address, report)
-    for lost in view.unreachable:
-        members[lost.entry.id] = Member(lost.entry, lost.address, None, ConnectionLostError(lost.reason))
-    for entry in (entry for node in view.nodes for entry in node.view):
-        if entry.id not in members and "handshake" not in entry.flags:
-            members[entry.id] = Member(entry, entry.address, None)
-    reference = members[view.nodes[0].id].report
-    assert reference is not None
-    poll = ClusterPoll(reference, list(members.values()), age=0)
+        reports[node.id] = NodeReport(node, fields, time=0, round_trip=0, clock=None, migrations=migrations)
+    members = [Member(node.entry, node.address, reports[node.id]) for node in view.nodes]
+    absent = {lost.entry.id: lost for lost in view.absent}
+    for entry in _newest_entries(reports.values()).values():
+        if entry.id not in reports:
+            lost = absent.get(entry.id, Unreachable(entry, f"{view.seed} does not list it", entry.address))
+            members.append(Member(entry, lost.address, None, ConnectionLostError(lost.reason)))
+    poll = ClusterPoll(reports[view.nodes[0].id], members, age=0)
     poll.topology = view
     return poll
 
@@ -176,10 +174,7 @@ def cluster_members(
     """The nodes that `reference` and its peers know. Other servers are ignored."""
     by_id = {each.node.id: each for each in results.values() if isinstance(each, NodeReport)}
     views = [reference, *(by_id[node_id] for node_id in reference.entries if node_id in by_id)]
-    entries: dict[str, NodeEntry] = {}
-    for entry in (entry for view in views for entry in view.entries.values()):
-        if entry.id not in entries or entry.config_epoch > entries[entry.id].config_epoch:
-            entries[entry.id] = entry
+    entries = _newest_entries(views)
     for node_id, entry in entries.items():
         if _has_no_address(entry) and node_id in by_id:
             entries[node_id] = by_id[node_id].node.entry
@@ -187,6 +182,15 @@ def cluster_members(
     return [
         _find_member(entry, by_id.get(entry.id), candidates[entry.id], results) for entry in entries.values()
     ]
+
+
+def _newest_entries(views: Iterable[NodeReport]) -> dict[str, NodeEntry]:
+    """Return each known node's line with the greatest config epoch."""
+    entries: dict[str, NodeEntry] = {}
+    for entry in (entry for view in views for entry in view.entries.values()):
+        if entry.id not in entries or entry.config_epoch > entries[entry.id].config_epoch:
+            entries[entry.id] = entry
+    return entries
 
 
 def _has_no_address(entry: NodeEntry) -> bool:

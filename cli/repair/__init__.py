@@ -6,5 +6,5 @@
 - stray_keys.py: lists or deletes the keys that a slot's former owner has kept.
 - slot_repair.py: executes the plan in an order that is safe to interrupt.
 
-This package may import `migration`, `topology` and `network`.
+This package may import `diagnosis`, `migration`, `observe`, `topology` and `network`.
 """

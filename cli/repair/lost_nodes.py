@@ -11,14 +11,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
+from shoal.cli.diagnosis.durability import durable_shards
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Command
+from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.repair.plan import Repair
 from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, expect_text
-from shoal.cli.topology.durability import find_durable_problems
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
 from shoal.cli.topology.liveness import down_among, refuse_if_running, running_but_unreachable
@@ -129,8 +130,8 @@ def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
 def _awaited_by_durable_shards(view: Topology, states: InfoByNode) -> set[str]:
     """Return the lost nodes that block a durable shard. One without a primary only needs a takeover."""
     leaderless = absent_owners(view)
-    problems = find_durable_problems(view, states)
-    return {node for each in problems if leaderless.isdisjoint(each.nodes) for node in each.lost}
+    problems = durable_shards(poll_from_view(view, states))
+    return {node for each in problems if leaderless.isdisjoint(each.nodes) for node in each.awaited}
 
 
 def _lost_quorums(view: Topology) -> set[str]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 
 
@@ -36,25 +34,6 @@ def has_rejoined(view: Topology, node: LiveNode) -> bool:
     if primary is None or primary.id not in known_ids(node):
         return False
     return node.is_witness or node.entry.primary_id == primary.id
-
-
-def lost_node_warnings(view: Topology) -> Iterator[str]:
-    """Yield a warning with advice for each node whose address another node has taken."""
-    for entry in view.displaced:
-        if entry.ranges:
-            advice = takeover_advice(entry)
-        elif any(node.is_self_managing for node in view.nodes):
-            advice = (
-                f"The cluster forgets it once it is replaced. If that stalls: shoal why cluster {view.seed}"
-            )
-        elif view.single_shard is not None:
-            advice = (
-                f"An empty node there replaces it by itself, or the log of {view.single_shard.address} says "
-                f"why not. To go on without it: shoal del-node {view.seed} {entry.id}"
-            )
-        else:
-            advice = f"Add a node with shoal add-node, and then run: shoal del-node {view.seed} {entry.id}"
-        yield f"Node {entry.id} is lost: another node has taken its address. {advice}"
 
 
 def takeover_advice(entry: NodeEntry) -> str:

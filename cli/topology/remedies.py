@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-from typing import NamedTuple
 
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.conditions import InfoByNode, nodes_named_by, reported_conditions
@@ -15,17 +14,6 @@ _NORMAL_FOR_A_SPARE = frozenset({"rollout", "catching-up", "cluster-down", "no-c
 """Conditions that come from the state of the cluster, so that another new node would have them too."""
 
 
-class LastResort(NamedTuple):
-    """A command that can lose data. It is always shown after the advice that cannot."""
-
-    warning: str
-    """When to run the command, and what it loses."""
-    command: str
-
-    def __str__(self) -> str:
-        return f"{self.warning}: {self.command}"
-
-
 def shell_command(*arguments: object) -> str:
     """Return a `shoal` command line. It is quoted, because addresses and words come from the servers."""
     return shlex.join(["shoal", *map(str, arguments)])
@@ -34,14 +22,6 @@ def shell_command(*arguments: object) -> str:
 def node_command(node: Address, *words: object) -> str:
     """Return the command line that sends one command to one node."""
     return shell_command("cli", "-h", node.host, "-p", node.port, *words)
-
-
-def abandon_lost_nodes(view: Topology, loss: str = "any writes that only they had") -> LastResort:
-    """Return the repair that promotes surviving replicas, and stops waiting for absent nodes."""
-    return LastResort(
-        f"Only if the missing nodes are gone for good, go on without them. This loses {loss}",
-        shell_command("fix", view.seed, "--fix-with-unreachable-primaries", "--yes"),
-    )
 
 
 def running_spares(view: Topology, states: InfoByNode) -> list[LiveNode]:

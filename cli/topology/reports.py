@@ -24,7 +24,8 @@ def print_check(
         for node in view.nodes:
             print_node(view, node, printer)
     for text in health.unreachable:
-        printer.warning(f"Node did not answer: {text}")
+        address, _, reason = text.partition(" ")
+        printer.warning(f"Node did not answer: {view.with_names(address)} {reason}")
     if health.disagreeing:
         printer.error("Nodes don't agree about configuration!")
         for text in health.disagreeing[:_DETAILS_SHOWN]:
@@ -85,7 +86,7 @@ def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "
         role = _REDIS_CLI_NOUNS[role]
     initial = role[0].upper()
     slots = _amount(node.slot_count, "slot", printer)
-    printer.line(f"{indent}{initial}: {node.id} {node.address}")
+    printer.line(f"{indent}{initial}: {node.id} {view.with_names(str(node.address))}")
     printer.line(f"{indent}   slots:{format_ranges(node.entry.ranges)} ({slots}) {role}")
     replicas = len(view.replicas_of(node.id))
     if node.is_witness:
@@ -103,7 +104,7 @@ def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> No
     for node in primaries:
         amounts = {"key": node.keys, "slot": node.slot_count, "replica": len(view.replicas_of(node.id))}
         columns = " | ".join(_amount(number, noun, printer) for noun, number in amounts.items())
-        printer.line(f"{node.address} ({node.id[:8]}...) -> {columns}.")
+        printer.line(f"{view.with_names(str(node.address))} ({node.id[:8]}...) -> {columns}.")
     keys = sum(node.keys for node in primaries)
     total = f"{_amount(keys, 'key', printer)} in {_amount(len(primaries), 'primary', printer)}."
     show = printer.ok if whole else printer.line

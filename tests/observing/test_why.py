@@ -75,6 +75,8 @@ def test_wrong_password_then_replica_too_old_then_majority_lost(nodes):
     assert "allows 3 seconds" in text
 
     second.kill()
+    for survivor in (third, replica):  # no advice gives a node up before they have timed it out
+        assert any(survivor.ask("CLUSTER", "NODES").count("master,fail") == 2 for _ in attempts())
     text = expect(["majority-lost", "replica-too-old", "node-down", "node-down"], "a", third.address)
     assert "2 of the 3 primaries" in text
     assert f"shoal fix {third.address} --fix-with-unreachable-primaries" in text

@@ -11,7 +11,7 @@ from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
 from tests.sim.conditions.asking import explain, run_remedy, why
 from tests.sim.conditions.clusters import filled, replicas, restart_cut_off, sharing
-from tests.sim.durable.durable_shard import KEY
+from tests.sim.durable.durable_shard import KEY, shut_down
 from tests.sim.failover.unfit_primary import logged, start
 from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
@@ -141,13 +141,19 @@ def test_a_node_that_cannot_dial_is_reported_instead_of_its_healthy_peers():
     assert finding["summary"].startswith(f"{node.host}:{PORT} cannot connect")
 
 
-def test_a_blocked_client_port_has_a_last_resort_only_if_it_keeps_out_a_replica_too():
+def test_a_primary_whose_client_port_keeps_out_a_replica_too_must_stop_before_it_is_given_up():
     fleet = filled(Layout(3, 1))
     primary = fleet.owner_of(0)
     seed = fleet.owner_of(16383)
     reachable = {node.address: node.address for node in (seed, *fleet.nodes) if node is not primary}
-    assert not explain(fleet, seed, published=reachable)["command"]
+    document = explain(fleet, seed, published=reachable)
+    assert not document["command"] and "stop it" not in str(document["findings"])
     fleet.network.refuse({(node.host, primary.host, PORT) for node in fleet.nodes})
     fleet.run(3000)
-    assert run_remedy(fleet, seed, published=reachable) == 0
-    assert fleet.owner_of(0) is not primary
+    fleet.ask(primary, "SET", tag_of(0), "missed")
+    document = explain(fleet, seed, published=reachable)
+    assert not document["command"] and "stop it" in str(document["findings"])
+    shut_down(fleet, primary)
+    fleet.run(4000)
+    assert run_remedy(fleet, seed) == 0
+    assert fleet.ask(fleet.owner_of(0), "GET", tag_of(0)) == "value"

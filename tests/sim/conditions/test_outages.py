@@ -2,8 +2,9 @@
 
 import pytest
 
+from shoal.cli.diagnosis import service
 from shoal.cli.errors import CliError
-from shoal.cli.topology import outages
+from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cluster.settings import Layout
 from shoal.node.server.conditions import reporting
 from tests.sim.conditions.asking import explain, run_remedy, why
@@ -139,15 +140,15 @@ def test_only_a_lasting_pause_fails_the_check():
 
 def test_the_check_fails_if_an_outage_resumes_right_after_a_good_poll(monkeypatch):
     cluster, node = start(0, ())
-    read_states = outages.read_states
+    read_states = service.read_states
 
     async def read_and_pause_again(tool):
         states = await read_states(tool)
-        if not outages.find_outages(tool.view, states):
+        if not service.find_outages(poll_from_view(tool.view, states)):
             await tool.connection(node.id).call("CLIENT", "PAUSE", 60_000, "WRITE")
         return states
 
-    monkeypatch.setattr(outages, "read_states", read_and_pause_again)
+    monkeypatch.setattr(service, "read_states", read_and_pause_again)
     cluster.ask(node, "CLIENT", "PAUSE", 1000, "WRITE")
     assert run_tool(cluster, "check")[0] == 1
 

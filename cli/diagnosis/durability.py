@@ -1,0 +1,131 @@
+"""Rules for durable mode, in which a write is acknowledged only when enough replicas have it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import forced_repair
+from shoal.cli.observe.cluster_poll import ClusterPoll
+from shoal.cli.topology.conditions import InfoByNode, nodes_named_by, reported_conditions
+from shoal.cli.topology.durability import needed_replicas
+from shoal.cli.topology.liveness import down_among
+from shoal.cli.topology.remedies import replica_remedy
+from shoal.cli.topology.views import LiveNode, Topology
+
+
+def durable_shards(poll: ClusterPoll) -> Iterator[Finding]:
+    """Report the durable shards that have no leader or no write quorum, or whose settings differ."""
+    states = poll.states
+    shards: dict[str, list[LiveNode]] = {}
+    for member, report in poll.live.items():
+        if "role" in report.fields:
+            shards.setdefault(member.shard, []).append(report.node)
+    for nodes in shards.values():
+        yield from _disagreement(nodes, states)
+        for node in nodes:
+            yield from _waiting_for_term(poll, node, states[node.id])
+            if node.entry.ranges and _lacks_write_quorum(states[node.id]):
+                yield _no_write_quorum(poll, node)
+
+
+def shards_without_a_spare(poll: ClusterPoll) -> Iterator[Finding]:
+    """Warn of the durable primaries that would lack a write quorum after one more failure."""
+    for member, report in poll.live.items():
+        needed = needed_replicas(report.fields)
+        if not (needed and member.slots) or _lacks_write_quorum(report.fields):
+            continue
+        replicas = {replica.id for replica in poll.replicas_of(member)}
+        if len(replicas - nodes_named_by(report.fields, "stalled-replica")) <= needed:
+            add = f"shoal add-node NEW_NODE {member} --primary-id {member}"
+            yield Finding(
+                "durable-no-spare",
+                f"The shard of {member} has no spare replica, so writes stop when one node fails.",
+                [],
+                "Give cluster-layout one more replica." if poll.is_self_managing else f"Add one: {add}",
+                [member.id],
+                is_warning=True,
+                may_be_intended=True,
+            )
+
+
+def _lacks_write_quorum(state: Mapping[str, str]) -> bool:
+    is_confirmed = state.get("durable_status", "ok") in ("ok", "recovering")
+    return not is_confirmed and "no-term" not in reported_conditions(state)
+
+
+def _disagreement(nodes: Sequence[LiveNode], states: InfoByNode) -> Iterator[Finding]:
+    needed = {node.address: needed_replicas(states[node.id]) for node in nodes}
+    if len(set(needed.values())) > 1:
+        values = ", ".join(f"{address} has {value}" for address, value in needed.items())
+        yield Finding(
+            "durable-mismatch",
+            f"The nodes of a shard disagree about cluster-durable-replicas: {values}.",
+            [],
+            "Set one value on all of them. Until then, a failover may stall or lose writes.",
+            [node.id for node in nodes],
+        )
+
+
+def _waiting_for_term(poll: ClusterPoll, node: LiveNode, state: Mapping[str, str]) -> Iterator[Finding]:
+    """Report a node that may not lead, because another one may have newer writes or a quorum is missing."""
+    condition = reported_conditions(state).get("no-term")
+    if condition is None:
+        return
+    lost = down_among(poll.topology, condition.nodes) | _lost_fencing_voters(poll.topology, state)
+    names = ", ".join(sorted(lost or condition.nodes)) or "the other nodes"
+    yield Finding(
+        "durable-waiting",
+        poll.with_addresses(f"{node.address} {condition.message}."),
+        [],
+        poll.with_addresses(f"Start or reconnect {names}, with the data files intact."),
+        [node.id, node.entry.primary_id or node.id, *sorted(lost)],
+        can_stop_cluster=True,
+        last_resort=forced_repair(poll) if lost else None,
+        awaited=lost,
+    )
+
+
+def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
+    """Explain why too few replicas confirm a durable primary's writes, and what helps."""
+    view = poll.topology
+    states = poll.states
+    state = states[node.id]
+    replicas = [entry.id for entry in node.view if entry.primary_id == node.id]
+    needed = needed_replicas(state)
+    down = down_among(view, replicas)
+    stalled = nodes_named_by(state, "stalled-replica")
+    effect = "refuses reads and writes" if state["durable_status"] == "unconfirmed" else "refuses writes"
+    if "stalled-writes" in reported_conditions(state):
+        effect = "holds new writes back"
+    sentences = [f"{node.address} {effect}, because too few replicas confirm its writes. It needs {needed}."]
+    linked = 0
+    for replica in replicas:
+        if replica in down:
+            sentences.append(f"{replica} is down.")
+        elif replica in stalled:
+            sentences.append(f"{replica} is running, but its replication makes no progress.")
+        elif states.get(replica, {}).get("master_link_status") == "up":
+            linked += 1
+    advice, command = replica_remedy(view, states, node)
+    lost = _lost_fencing_voters(view, state)
+    if down and linked >= needed and not node.listed_ids("cluster_keepers"):
+        # Without a fencing table to fence the lost members, only forgetting them lets others count.
+        advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
+        lost = down
+    return Finding(
+        "durable-no-replicas",
+        poll.with_addresses(" ".join(sentences)),
+        [],
+        advice,
+        [node.id, *sorted(down | lost)],
+        can_stop_cluster=True,
+        safe_command=command,
+        last_resort=forced_repair(poll) if lost else None,
+        awaited=lost,
+    )
+
+
+def _lost_fencing_voters(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
+    """Return the voters that are down, if too few are left to save the table that fences stale nodes."""
+    return down_among(view, nodes_named_by(state, "no-record-quorum"))
