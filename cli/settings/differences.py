@@ -25,9 +25,9 @@ from shoal.cli.topology.views import LiveNode
 
 _NODES_NAMED = 3
 _WHOLE = "cluster-whole-databases"
-_CONFIG_REMEDY = "Send the same CONFIG SET to all nodes, and then CONFIG REWRITE."
+_CONFIG_REMEDY = "Send the same CONFIG SET to all nodes, and {saving}."
 _REMEDIES = {
-    "users": "See ACL GETUSER. Send the same ACL SETUSER or ACL DELUSER to all nodes, and save the users.",
+    "users": "See ACL GETUSER. Send the same ACL SETUSER or ACL DELUSER to all nodes, and {saving}.",
     "functions": "Send the same FUNCTION LOAD REPLACE or FUNCTION DELETE to all primaries.",
     "databases": (
         "Restart the nodes with the same value. A database moves and replicates only to a node that has it."
@@ -65,6 +65,8 @@ class Difference:
     variants: Sequence[Variant]
     """The most common comes first."""
     all_share: bool = False
+    saving: str = ""
+    """How to make the change outlast a restart."""
 
     def __str__(self) -> str:
         return f"{self.summary[:-1]}: {'; '.join(map(str, self.variants))}. {self.advice}"
@@ -76,7 +78,7 @@ class Difference:
     @property
     def advice(self) -> str:
         remedies = _REMEDIES | _SHARED_REMEDIES if self.all_share else _REMEDIES
-        return remedies.get(self.kind, _CONFIG_REMEDY)
+        return remedies.get(self.kind, _CONFIG_REMEDY).format(saving=self.saving)
 
     def describe(self) -> Json:
         variants: list[Json] = [
@@ -110,7 +112,20 @@ class Comparison:
             *self._stemmers(),
         )
         all_share = all(self._has_on(node.id, SHARING) for node in self.nodes)
-        return [replace(each, all_share=all_share) for each in found if len(each.variants) > 1]
+        differing = (each for each in found if len(each.variants) > 1)
+        return [replace(each, all_share=all_share, saving=self._saving(each.kind)) for each in differing]
+
+    def _saving(self, kind: str) -> str:
+        """Say how to save a change. A command is named only if each node has the file that it writes."""
+        nodes = self.settings.values()
+        in_acl_file = [kind == "users" and bool(each.value("aclfile")) for each in nodes]
+        if all(in_acl_file):
+            return "then ACL SAVE"
+        if not any(in_acl_file) and all(each.has_config_file for each in nodes):
+            # A node does not start if a user is defined twice (see saving.py).
+            caveat = ", unless a user comes from an option or an included file" if kind == "users" else ""
+            return f"then CONFIG REWRITE{caveat}"
+        return "put the change into the options or files that each node starts with"
 
     def _sharing(self) -> Iterator[Difference]:
         """Compare `cluster-shared-state`, if any node has it on."""

@@ -38,13 +38,16 @@ class Settings:
     stemmer: str | None = None
     """The release of PyStemmer."""
     has_indexes: bool = False
+    has_config_file: bool = False
 
     def value(self, directive: str) -> bytes:
         return (self.directives or {}).get(directive, b"")
 
 
 async def read_settings(link: Client) -> Settings:
-    *replies, info = await link.call_many([*_QUESTIONS.values(), ("INFO", "search")])
+    *replies, info, server = await link.call_many(
+        [*_QUESTIONS.values(), ("INFO", "search"), ("INFO", "server")]
+    )
     search = parse_info_reply(info)
     users, functions, directives = (each if isinstance(each, list) else None for each in replies)
     return Settings(
@@ -59,6 +62,7 @@ async def read_settings(link: Client) -> Settings:
         },
         search.get("search_stemmer_version"),
         search.get("search_number_of_indexes", "0") != "0",
+        bool(parse_info_reply(server).get("config_file")),
     )
 
 

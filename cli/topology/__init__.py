@@ -6,9 +6,10 @@
 - endpoints.py, peers.py, names.py: a node's address for the tool, for other nodes, and as a user gives it.
 - liveness.py: whether a node that does not answer is down.
 - plain_ports.py, client_ports.py: finding one kind of port from the other.
-- health.py, advice.py, reports.py: the checks of `shoal check`, and their output.
-- conditions.py, outages.py, durability.py, remedies.py: problems that nodes report in INFO, and what helps.
+- health.py, reports.py: redis-cli's checks of the slot map, and their output. The rules are in `diagnosis`.
+- conditions.py, outages.py, remedies.py: problems that nodes report in INFO, and what helps.
 - slot_plans.py, load_plans.py: which node should get which slots.
+- planned.py: the topology after a change.
 - creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.
 
 This package may import `network` and `console`.

@@ -137,6 +137,27 @@ def test_users_are_saved_in_the_acl_file(nodes, tmp_path):
 
 
 @only_shoal
+@pytest.mark.parametrize("saving", ["CONFIG REWRITE", "ACL SAVE"])
+def test_the_advised_command_saves_a_user(nodes, tmp_path, saving):
+    if saving == "ACL SAVE":
+        paths = [tmp_path / "first.acl", tmp_path / "second.acl"]
+        for path in paths:
+            path.touch(0o600)
+        addresses = [nodes.start(1, "--aclfile", str(path))[0] for path in paths]
+    else:
+        addresses = nodes.start_from_files(2)
+        paths = [file_of(nodes, address) for address in addresses]
+    seed = addresses[0]
+    succeeds("create", *addresses, "--yes")
+    ask(seed, "ACL SETUSER", "app", "on")
+    assert f"to all nodes, and then {saving}" in succeeds("check", seed)
+    succeeds("call", seed, "ACL", "SETUSER", "app", "on")
+    succeeds("call", seed, *saving.split())
+    assert subjects(seed) == []
+    assert all("user app on" in path.read_text() for path in paths)
+
+
+@only_shoal
 def test_a_new_primary_follows_most_members_and_the_odd_one_is_reported(cluster, nodes):
     ask(cluster[0], "CONFIG SET", "maxmemory-policy", "allkeys-lru")
     ask(cluster[0], "FUNCTION LOAD", LIBRARY)

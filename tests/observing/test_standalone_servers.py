@@ -13,7 +13,7 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.network.addresses import parse_address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.observer import observing
-from tests.cli.conftest import shoal
+from tests.cli.conftest import shoal, shoal_process
 from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, VALKEY9_SERVER, needs
 from tests.ports import HOST
@@ -135,3 +135,6 @@ async def test_a_primary_and_its_replicas_are_found_and_remembered(tmp_path):
         assert outcome.status == 1
         assert f"send REPLICAOF NO ONE to {second.address}" in outcome.out
         assert f"{second.address} was started" in (await tool("events", second.address)).out
+        (promotion,) = (line.split() for line in outcome.out.splitlines() if "shoal cli" in line)
+        assert shoal_process(*promotion[1:]).status == 0
+        assert second.ask("SET", "some-key", "value") == "OK"

@@ -143,6 +143,8 @@ def test_a_client_without_cluster_support(tmp_path):
             node.ask("CLUSTER", "SETSLOT", 1, "NODE", second.ask("CLUSTER", "MYID"))
         second.ask("CLUSTER", "BUMPEPOCH")
         assert cautions() == ["client-crossslot"], "after a move, any client can get MOVED"
+        first.ask("CONFIG", "RESETSTAT")
+        assert cautions() == []
 
 
 def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypatch):
@@ -157,6 +159,11 @@ def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypat
                 f"shoal logs {port}, and start it again with shoal restart {port}"
                 in outcome.out + outcome.err
             )
+        assert shoal("logs", port).status == 0
+        assert shoal_process("restart", port).status == 0
+        _, *restart_replica = shoal("why", "cluster", port, "--json").document["command"].split()
+        assert shoal_process(*restart_replica).status == 0
+        expect([], "cluster", port)
     finally:
         for record in tmp_path.rglob("cluster.json"):
             shoal("down", "--dir", record.parent)

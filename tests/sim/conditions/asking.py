@@ -24,11 +24,17 @@ def why(cluster, node, **options):
 def run_remedy(cluster, node, **options):
     """Run the one command that `shoal why` prints, and return its exit status."""
     document = explain(cluster, node, **options)
+    assert document["command"], f"no command for {document['findings']}"
+    return run_line(cluster, document["command"], **options)
+
+
+def run_line(cluster, line, **options):
+    """Run a printed command line, and return its exit status."""
     nodes = {"{}:{}".format(*each.address): each for each in cluster.alive}
-    match shlex.split(document["command"]):
+    match shlex.split(line):
         case ["shoal", "cli", "-h", host, "-p", port, *words]:
             cluster.ask(nodes[f"{host}:{port}"], *words)
             return 0
         case ["shoal", command, seed, *arguments]:
             return run_tool(cluster, command, *arguments, first=nodes[seed], **options)[0]
-    raise AssertionError(f"no command for {document['findings']}")
+    raise AssertionError(f"{line!r} is no command")

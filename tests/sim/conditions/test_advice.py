@@ -1,0 +1,221 @@
+"""`shoal check` and `shoal why` agree, and the commands that the rules advise do what they say.
+
+test_remedies.py does the same for the conditions that nodes report.
+"""
+
+import re
+
+import pytest
+
+from shoal.cluster.settings import Layout
+from tests.sim.conditions.asking import explain, run_line, run_remedy, why
+from tests.sim.conditions.clusters import filled
+from tests.sim.durable.durable_shard import KEY
+from tests.sim.failover.unfit_primary import start
+from tests.sim.migration import move
+from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.tool import run_tool
+
+DESTRUCTIVE = re.compile(r"fix-with-unreachable|del-node|--force|FORGET|TAKEOVER")
+
+
+def address(node):
+    return "{}:{}".format(*node.address)
+
+
+def diagnosed(cluster, cause):
+    """Return a finding of `why` and the report of `check`, after comparing the two tools."""
+    status, report = run_tool(cluster, "check")
+    document = explain(cluster, None)
+    findings = document["findings"] + document["cautions"]
+    assert status == 0 or document["findings"], "only check sees a problem"
+    assert status == 1 or not any(each["can_stop_cluster"] for each in findings), "only why sees an outage"
+    advice = " ".join(each["advice"] for each in findings)
+    for problem in report["problems"]:
+        command = problem["command"].replace("-masters", "-primaries")
+        assert command.startswith("shoal why") or command in advice
+    return {each["cause"]: each for each in findings}[cause], report
+
+
+def assert_cured(cluster, key=KEY, value="before"):
+    cluster.run(500)
+    assert run_tool(cluster, "check", "--strict")[0] == 0
+    assert why(cluster, None) == {}
+    assert cluster.ask(cluster.owner_of(0), "GET", key) == value
+
+
+def test_an_open_slot_is_closed():
+    cluster = move.Move((0, 0))
+    cluster.send_keys(move.KEY)
+    finding, _ = diagnosed(cluster, "open-slot")
+    assert run_line(cluster, finding["command"]) == 0
+    assert_cured(cluster, move.KEY, "value")
+
+
+def test_an_unowned_slot_returns_to_its_keys():
+    cluster, node = start(0, ())
+    cluster.ask(node, "CLUSTER", "DELSLOTS", 0)
+    finding, _ = diagnosed(cluster, "uncovered-slot")
+    assert run_line(cluster, finding["command"]) == 0
+    assert_cured(cluster)
+
+
+def test_unowned_slots_whose_keys_are_on_a_replica_need_a_takeover_first():
+    cluster, primary, replica = start(1, ())
+    primary.kill()
+    cluster.ask(replica, "CLUSTER", "DELSLOTSRANGE", 0, 16383)
+    cluster.run(2000)
+    finding, report = diagnosed(cluster, "uncovered-slot")
+    assert "shoal fix" not in str(report)
+    takeover, fix = re.search(r"send (.*) to the one .* then: (.*)", finding["advice"]).groups()
+    cluster.ask(replica, *takeover.split())
+    assert run_line(cluster, fix) == 0
+    assert run_remedy(cluster, replica) == 0
+    assert_cured(cluster)
+
+
+def test_a_stale_view_is_corrected():
+    cluster, _ = start(0)
+    owner, mistaken, newest = sorted(cluster.nodes, key=lambda node: node.view.myself.config_epoch)
+    slot = owner.view.myself.slot_bits.bit_length() - 1
+    cluster.network.cut([mistaken.host], [owner.host, newest.host])
+    for node in cluster.nodes:
+        cluster.ask(node, "CONFIG", "SET", "cluster-node-timeout", 60_000)
+    cluster.ask(mistaken, "CLUSTER", "SETSLOT", slot, "NODE", newest.id)
+    finding, _ = diagnosed(cluster, "stale-view")
+    cluster.network.heal()
+    assert run_line(cluster, finding["advice"].rpartition(": ")[2]) == 0
+    assert_cured(cluster)
+
+
+def test_stray_keys_reach_their_owner():
+    cluster = move.Move((0, 0))
+    cluster.send_keys(move.KEY)
+    for node in cluster.nodes:
+        cluster.ask(node, "CLUSTER", "SETSLOT", 0, "STABLE")
+    cluster.run(2000)
+    finding, _ = diagnosed(cluster, "stray-keys")
+    (problem,) = run_tool(cluster, "check", "--search-multiple-owners")[1]["problems"]
+    assert problem["command"] in finding["advice"]
+    assert cluster.ask(cluster.target, "CLUSTER", "GETKEYSINSLOT", 0, 9) == [move.KEY]
+    assert run_line(cluster, problem["command"]) == 0
+    assert_cured(cluster, move.KEY, "value")
+
+
+def test_a_handoff_to_a_lost_shard_ends_with_the_keys_on_the_source():
+    cluster = move.Move()
+    cluster.hold_in_handoff()
+    cluster.target.kill()
+    cluster.network.heal()
+    cluster.run(3000)
+    finding, report = diagnosed(cluster, "stalled-migration")
+    assert finding["command"] == report["problems"][-1]["command"]
+    run_remedy(cluster, cluster.source)
+    assert run_remedy(cluster, cluster.source) == 0
+    assert_cured(cluster, move.KEY, "value")
+
+
+@pytest.mark.parametrize("victim", ["primary", "replica"])
+def test_a_node_is_given_up_only_after_the_cluster_has_timed_it_out(victim):
+    replicas, others = (0, (0,)) if victim == "primary" else (1, ())
+    cluster, *_ = start(replicas, others, cluster_node_timeout=8000, cluster_fast_failover="no")
+    cluster.nodes[1].kill()
+    _, report = diagnosed(cluster, "node-down")
+    assert not DESTRUCTIVE.search(f"{report} {why(cluster, None)}")
+    cluster.run(8000)
+    _, report = diagnosed(cluster, "node-down")
+    assert DESTRUCTIVE.search(str(report))
+    for problem in report["problems"]:
+        assert run_line(cluster, f"{problem['command']} --yes") == 0
+    assert run_remedy(cluster, None) == 0
+    assert_cured(cluster)
+
+
+def test_voting_replicas_restore_the_failover_of_two_shards():
+    cluster, primary, replica = start(1, (1,))
+    finding, report = diagnosed(cluster, "too-few-voters")
+    assert report["availability"] == [f"{finding['summary']} {finding['advice']}"]
+    assert run_line(cluster, finding["command"]) == 0
+    cluster.run(2000)
+    assert_cured(cluster)
+    primary.kill()
+    cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
+
+
+def test_added_replicas_give_a_durable_shard_its_quorum_and_then_a_spare():
+    cluster, _, replica = start(1, (), cluster_durable_replicas=1)
+    assert run_tool(cluster, "del-node", replica.id, "--yes")[0] == 0
+    replica.kill()
+    cluster.run(2000)
+    for number, cause in enumerate(["durable-no-replicas", "durable-no-spare"]):
+        (finding,) = run_tool(cluster, "check")[1]["durable"]
+        assert finding["cause"] == cause and finding["advice"] in str(explain(cluster, None))
+        line = re.search(r"shoal add-node .*\d", finding["advice"])[0]
+        new = cluster.add_node(f"10.0.9.{number + 1}")
+        assert run_line(cluster, line.replace("NEW_NODE", address(new))) == 0
+        cluster.run(2000)
+    assert run_tool(cluster, "check")[1]["durable"] == []
+    assert cluster.ask(cluster.owner_of(0), "GETSET", KEY, "after") == "before"
+
+
+def test_an_added_replica_ends_the_last_copy():
+    cluster, primary = start(0, (1, 1))
+    finding, _ = diagnosed(cluster, "last-copy")
+    assert finding["advice"] == "Add a replica with shoal add-node."
+    new = cluster.add_node("10.0.9.1")
+    assert run_line(cluster, f"shoal add-node {address(new)} {address(primary)} --replica") == 0
+    assert_cured(cluster)
+
+
+def test_a_failover_spreads_the_voters_over_the_zones():
+    cluster, _, replica = start(1, (1, 1))
+    for shard, zones in zip(cluster.shards, ("ac", "ab", "bc"), strict=True):
+        for node, zone in zip(shard, zones, strict=True):
+            cluster.ask(node, "CONFIG", "SET", "availability-zone", zone)
+    finding, report = diagnosed(cluster, "zone")
+    assert report["availability"] == finding["evidence"]
+    cluster.ask(replica, *re.search(r"send (.*) to", finding["advice"])[1].split())
+    cluster.run(1000)
+    assert_cured(cluster)
+
+
+def test_a_paused_layout_resumes():
+    fleet = filled(Layout(1, 0))
+    fleet.ask(fleet.nodes[0], "CONFIG", "SET", "cluster-layout-paused", "yes")
+    fleet.run(500)
+    finding, _ = diagnosed(fleet, "layout")
+    assert run_line(fleet, finding["command"]) == 0
+    assert_cured(fleet, tag_of(0), "value")
+
+
+CHANGES = {
+    "users": ("ACL", "SETUSER", "app", "on", "nopass"),
+    "eviction": ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"),
+    "functions": (
+        "FUNCTION",
+        "LOAD",
+        "REPLACE",
+        "#!lua name=a\nredis.register_function('f', function() end)",
+    ),
+}
+
+
+def test_nodes_without_files_are_made_equal_and_not_told_to_save():
+    cluster, node = start(0, (0,))
+    for kind, change in CHANGES.items():
+        cluster.ask(node, *change)
+        finding, report = diagnosed(cluster, f"different-{kind}")
+        assert [each["advice"] for each in report["differences"]] == [finding["advice"]]
+        assert " ".join(change[:2]) in finding["advice"]
+        assert not re.search("CONFIG REWRITE|ACL SAVE", finding["advice"])
+        assert run_tool(cluster, "call", *change)[0] == 0
+    assert_cured(cluster)
+
+
+def test_one_command_makes_nodes_with_shared_state_equal():
+    cluster, node = start(0, (0,), cluster_shared_state=True)
+    cluster.ask(node, *CHANGES["eviction"])
+    finding, _ = diagnosed(cluster, "different-eviction")
+    command = re.search(r"Send (.*) to any node", finding["advice"])[1]
+    cluster.ask(node, *command.split(), *CHANGES["eviction"][2:])
+    assert_cured(cluster)
