@@ -99,6 +99,8 @@ def condition_finding(poll: ClusterPoll, member: Member, condition: Condition) -
 def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Finding) -> Finding:
     """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
     missing = [replica.id for replica in poll.replicas_of(primary) if is_down(poll, replica)]
+    if missing:
+        finding = replace(finding, nodes=[primary.id, *missing])
     successor = best_replica(poll, primary)
     if successor is not None and poll.live[successor].node.keys:
         if missing:  # one of them may have newer data, so the choice is the operator's
@@ -111,6 +113,5 @@ def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Findin
     return replace(
         finding,
         advice="Start its replicas, which may have the last copy.",
-        nodes=[primary.id, *missing],
         last_resort=forced_repair(poll, also_lost=primary.slots),
     )

@@ -25,7 +25,9 @@ def too_few_voters(poll: ClusterPoll, *, is_new: bool = False) -> Iterator[Findi
     A cluster without replicas has no failover to lose. It is warned only while it `is_new`.
     """
     view = poll.topology
-    if not (poll.is_cluster and poll.live and poll.owners) or len(view.voter_ids) >= SAFE_NODES:
+    # Only CLUSTER INFO tells whether replicas vote, and this user may not be allowed to run it.
+    are_voters_known = bool(view.nodes) and all("cluster_state" in node.cluster_info for node in view.nodes)
+    if not (are_voters_known and poll.owners) or len(view.voter_ids) >= SAFE_NODES:
         return
     has_replicas = any(map(poll.replicas_of, poll.owners))
     if not (has_replicas or is_new):

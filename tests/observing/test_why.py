@@ -161,8 +161,9 @@ def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypat
             )
         assert shoal("logs", port).status == 0
         assert shoal_process("restart", port).status == 0
-        _, *restart_replica = shoal("why", "cluster", port, "--json").document["command"].split()
-        assert shoal_process(*restart_replica).status == 0
+        report = shoal("why", "cluster", port, "--json").document
+        assert report["command"].startswith("shoal restart"), str(report["findings"])
+        assert shoal_process(*report["command"].split()[1:]).status == 0
         expect([], "cluster", port)
     finally:
         for record in tmp_path.rglob("cluster.json"):

@@ -131,6 +131,19 @@ def test_a_node_is_given_up_only_after_the_cluster_has_timed_it_out(victim):
     assert_cured(cluster)
 
 
+def test_a_takeover_saves_the_keys_of_a_primary_that_has_lost_its_disk_and_the_quorum():
+    cluster, primary, replica = start(1, ())
+    primary.kill()
+    cluster.add_node(primary.host)
+    cluster.run(3000)
+    _, report = diagnosed(cluster, "majority-lost")
+    cluster.ask(replica, *re.search(r"send (.*) to its", report["availability"][0])[1].split())
+    cluster.run(1000)
+    _, report = diagnosed(cluster, "node-down")
+    assert run_line(cluster, report["availability"][0].rpartition(": ")[2]) == 0
+    assert_cured(cluster)
+
+
 def test_voting_replicas_restore_the_failover_of_two_shards():
     cluster, primary, replica = start(1, (1,))
     finding, report = diagnosed(cluster, "too-few-voters")
@@ -138,6 +151,8 @@ def test_voting_replicas_restore_the_failover_of_two_shards():
     assert run_line(cluster, finding["command"]) == 0
     cluster.run(2000)
     assert_cured(cluster)
+    run_tool(cluster, "call", "ACL", "SETUSER", "default", "-cluster|info")
+    assert run_tool(cluster, "check")[1]["availability"] == []
     primary.kill()
     cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
 
