@@ -3,8 +3,8 @@
 The comparison and the deletion are atomic. A script is the first choice, because it decides for each key,
 and works on a full server. WATCH serves for sources without scripts, and for values that are read in chunks.
 
-A deletion whose reply is lost is not sent again. A client may have created the key again, and that value would
-pass for an update of the moved one.
+A deletion whose reply is lost is not sent again. A client may have created the key again, and that value
+would pass for an update of the moved one.
 """
 
 from __future__ import annotations
