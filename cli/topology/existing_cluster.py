@@ -68,12 +68,11 @@ class ExistingCluster:
 
     @property
     def has_lost_a_shard(self) -> bool:
-        """Whether a primary without any replica has lost its disk, so that waiting cannot help."""
-        replicated = {entry.primary_id for node in self.view.nodes for entry in node.view}
-        return any(
-            entry.ranges and entry.id not in replicated and self.has_failed(entry)
-            for _, entry in self.replacements
-        )
+        """Whether all nodes of a shard have lost their disks, so that waiting cannot help."""
+        lost = (entry for _, entry in self.replacements if self.has_failed(entry))
+        # Right after a failover, one view may show the old owner, and none its replica.
+        unclaimed = ~self.view.claimed_bits
+        return any(entry.slot_bits & unclaimed and not self._has_copy(entry) for entry in lost)
 
     @property
     def is_settled(self) -> bool:
@@ -97,7 +96,7 @@ class ExistingCluster:
         # Without a host name, Redis keeps nothing that would tell which node has taken the address.
         replaced |= {entry.id for entry in self.view.displaced if self.outsiders and not entry.hostname}
         lost = [entry for entry in self.down if entry.id in replaced and self.has_failed(entry)]
-        lines = [self._advice_for_slots(entry) for entry in lost if entry.ranges]
+        lines = [line for entry in lost if entry.ranges for line in self._advice_for_slots(entry)]
         for node in self.outsiders:
             if obstacle := node.cluster_info.get("cluster_rejoin_obstacle"):
                 lines.append(f"{node.address} refuses to rejoin: {obstacle}.")
@@ -106,13 +105,23 @@ class ExistingCluster:
         lines += [f"Then remove the lost one: shoal del-node {seed} {entry.id}" for entry in lost]
         return lines
 
-    def _advice_for_slots(self, lost: NodeEntry) -> str:
-        if any(entry.primary_id == lost.id for entry in self.view.nodes[0].view):
-            return takeover_advice(lost)
-        return (
-            f"No node has a copy of the keys of {lost.id[:8]}. To go on without them: "
-            f"shoal fix {self.view.seed} --fix-with-unreachable-primaries"
+    def _has_copy(self, primary: NodeEntry) -> bool:
+        """Whether a primary has a replica that has kept its disk, even one that is down."""
+        replaced = {entry.id for _, entry in self.replacements}
+        entries = (entry for node in self.view.nodes for entry in node.view)
+        return any(entry.primary_id == primary.id and entry.id not in replaced for entry in entries)
+
+    def _advice_for_slots(self, lost: NodeEntry) -> list[str]:
+        """Say how to serve a lost primary's slots. Its disk may only be unmounted, so the user decides."""
+        seed = self.view.seed
+        if not self._has_copy(lost):
+            fix = f"shoal fix {seed} --fix-with-unreachable-primaries"
+            return [f"No node has a copy of the keys of {lost.id[:8]}. To go on without them: {fix}"]
+        promote = (
+            f"If the files of {lost.id[:8]} are gone for good, promote its replica, which may lack the last "
+            f"writes, and run this again: shoal failover {seed} {lost.id} --force"
         )
+        return [promote, takeover_advice(lost)]
 
 
 def find_existing_cluster(nodes: Sequence[LiveNode]) -> ExistingCluster | None:

@@ -94,6 +94,30 @@ def test_the_replacement_of_a_node_without_its_disk_converges(member):
     assert all(len(node.view.nodes) == 4 for node in cluster.nodes)
 
 
+def test_a_lost_primary_is_known_by_its_name_after_all_nodes_have_swapped_addresses(monkeypatch):
+    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 8)
+    cluster = Cluster(0, (1, 0, 0), appendonly=True, cluster_resolve_hostnames=True)
+    for number, node in enumerate(cluster.nodes):
+        node._directives["cluster_announce_hostname"] = f"node-{number}"
+        cluster.ask(node, "CONFIG", "SET", "cluster-announce-hostname", f"node-{number}")
+    lost = cluster.nodes[0]
+    cluster.ask(lost, "SET", KEY, 1)
+    cluster.run(2000)
+    for node in cluster.nodes:
+        node.kill()
+    lost.storage.files.clear()
+    for node, host in zip(cluster.nodes, [each.host for each in reversed(cluster.nodes)], strict=True):
+        node.host = host
+        node.start()
+    with pytest.raises(CliError, match="has not rejoined") as caught:
+        create(cluster).run()
+    command, _, *arguments = caught.value.details[0].partition(": shoal ")[2].split()
+    Invocation(cluster, command, arguments, cluster.nodes[1]).run()
+    create(cluster).run()
+    assert cluster.ask(lost, "DBSIZE") == 1
+    assert all(len(node.view.nodes) == 4 for node in cluster.nodes)
+
+
 def test_members_that_are_unlisted_or_only_stopped_are_not_called_lost():
     cluster = Cluster(0, (2, 0, 0))
     _, wiped, stopped, *_ = cluster.nodes
@@ -115,8 +139,9 @@ def test_the_first_listed_node_may_be_down():
 
 
 def test_a_lost_shard_fails_at_once_and_its_advice_works():
-    cluster = Cluster(0, (0, 0, 0))
-    wipe(cluster.nodes[2])
+    cluster = Cluster(0, (0, 0, 1))
+    for node in cluster.shards[2]:
+        wipe(node)
     started_ms = cluster.scheduler.now
     with pytest.raises(CliError, match="has not rejoined") as caught:
         create(cluster).run()
