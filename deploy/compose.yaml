@@ -17,30 +17,31 @@ x-image: &image
   image: shoal
   pull_policy: never
 
-x-login: &login
+x-tool: &tool
   REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
+  XDG_STATE_HOME: /dev/shm  # for the journal of an interrupted command
 
 x-node: &node
   <<: *image
   # Shared options are in the entry point. Each node's own options are in its command.
-  # Nodes find each other by name, because a container's address changes when it restarts.
+  # They go into a file in /data, where CONFIG REWRITE saves users and settings. The latest change wins.
+  # Nodes and clients use names, because a container's address changes when it restarts.
   # The published port leads to the external port, whose clients are redirected to published ports.
   entrypoint: >-
-    shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
-    --repl-diskless-sync-delay 0 --metrics-port 9121 --cluster-resolve-hostnames yes
+    shoal-with-config --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
+    --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121 --cluster-resolve-hostnames yes
     --cluster-external-port 6390 --cluster-announce-client-ipv4 ${SHOAL_HOST:-127.0.0.1}
-    --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-ip}
+    --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-hostname}
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Saving a large dataset at shutdown takes time. There is deliberately no restart policy: a primary that
-  # restarts before its replica takes over would serve its last snapshot and lose later writes.
-  stop_grace_period: 60s
+  stop_grace_period: 60s  # saving a large dataset takes time
+  healthcheck: {disable: true}  # each check starts a process, so the service "cluster" checks all nodes at once
 
 x-health: &health
-  interval: 2s
-  timeout: 3s
+  interval: 5s
+  timeout: 10s
   start_period: 60s
   retries: 3
 
@@ -51,48 +52,42 @@ services:
     command: --port 7000 --cluster-announce-hostname node-0 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}0
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}0:6390"]
     volumes: ["data-0:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7000"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7000"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7000"}
 
   node-1:
     <<: *node
     command: --port 7001 --cluster-announce-hostname node-1 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}1
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}1:6390"]
     volumes: ["data-1:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7001"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7001"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7001"}
 
   node-2:
     <<: *node
     command: --port 7002 --cluster-announce-hostname node-2 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}2
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}2:6390"]
     volumes: ["data-2:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7002"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7002"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7002"}
 
   node-3:
     <<: *node
     command: --port 7003 --cluster-announce-hostname node-3 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}3
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}3:6390"]
     volumes: ["data-3:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7003"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7003"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7003"}
 
   node-4:
     <<: *node
     command: --port 7004 --cluster-announce-hostname node-4 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}4
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}4:6390"]
     volumes: ["data-4:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7004"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7004"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7004"}
 
   node-5:
     <<: *node
     command: --port 7005 --cluster-announce-hostname node-5 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}5
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}5:6390"]
     volumes: ["data-5:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7005"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7005"]}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7005"}
 
   # These two start empty, and `shoal add-node` joins them. For more nodes, copy one and its volume.
   node-6:
@@ -101,7 +96,7 @@ services:
     command: --port 7006 --cluster-announce-hostname node-6 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}6
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}6:6390"]
     volumes: ["data-6:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7006"}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7006"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7006"]}
 
   node-7:
@@ -110,33 +105,27 @@ services:
     command: --port 7007 --cluster-announce-hostname node-7 --cluster-announce-client-port ${SHOAL_PORT_PREFIX:-700}7
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}7:6390"]
     volumes: ["data-7:/data"]
-    environment: {<<: *login, SHOAL_TARGET: "127.0.0.1:7007"}
+    environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7007"}
     healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7007"]}
 
-  # Runs at every start. Creates the cluster, or reconnects nodes whose addresses have changed.
+  # Runs at every start. Creates the cluster, or reconnects its nodes, also one whose volume was deleted.
   create:
     <<: *image
-    entrypoint: [shoal, create, --if-needed, "--yes", --replicas, "1"]
+    entrypoint: [shoal-job, create, --if-needed, "--yes", --replicas, "1"]
     command: ["node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
-    environment: *login
-    depends_on:
-      node-0: {condition: service_healthy}
-      node-1: {condition: service_healthy}
-      node-2: {condition: service_healthy}
-      node-3: {condition: service_healthy}
-      node-4: {condition: service_healthy}
-      node-5: {condition: service_healthy}
+    environment: *tool
+    depends_on: [node-0, node-1, node-2, node-3, node-4, node-5]
+    post_start: [{command: [shoal-job, --wait]}]  # shows its errors in the terminal
     healthcheck: {disable: true}
-    tmpfs: [/data]
-    # For engines that ignore the conditions and start everything at once.
-    restart: on-failure:30
+    tmpfs: [/data, /tmp]
+    stop_signal: SIGKILL
 
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
   cluster:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
-    environment: {<<: *login, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
+    environment: {<<: *tool, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
     tmpfs: [/data]
     stop_signal: SIGKILL
     depends_on:

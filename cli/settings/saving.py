@@ -5,7 +5,7 @@ CONFIG REWRITE and ACL SAVE write all that the node has, which can go wrong in t
 - Passwords get into a file that others can read. Shoal keeps a file's permissions, and Redis does not.
 - A user from the command line or from an included file gets a second definition. The node then cannot start.
 
-The tool can rule those out only for files on its own machine.
+The tool can rule those out only for files on its own machine, and the first also for the image's own file.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ from shoal.cli.settings.directives import is_secret
 from shoal.cli.settings.reading import Settings, read_settings, reason_of
 from shoal.cli.topology.info_fields import parse_info
 
+IMAGE_CONFIG_FILE = "/data/shoal.private.conf"
+"""deploy/start_node.py creates this file in a container, for its owner alone."""
 _READABLE_BY_OTHERS = stat.S_IRGRP | stat.S_IROTH
 
 
@@ -57,7 +59,8 @@ async def save_settings(
         has_secrets = any(value for name, value in now.directives.items() if is_secret(name))
         obstacle = ""
         if has_secrets or (has_hashes and not acl_file):
-            stays_private = keeps_permissions and _is_private(config_file)
+            is_from_image = config_file == IMAGE_CONFIG_FILE and "shoal_version" in info
+            stays_private = is_from_image or (keeps_permissions and _is_private(config_file))
             obstacle = "" if stays_private else _password_warning(config_file)
         if before and not acl_file:
             users_at_start = _own_users(before)

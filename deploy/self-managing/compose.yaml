@@ -21,6 +21,8 @@ x-node: &node
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
   environment:
     REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
+    SHOAL_TARGET: "127.0.0.1:6379"
+    XDG_STATE_HOME: /dev/shm  # for the journal of an interrupted command
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
@@ -28,8 +30,8 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   healthcheck:
     test: [CMD, shoal-health, --ready, "127.0.0.1:9121"]
-    interval: 2s
-    timeout: 3s
+    interval: 12s  # each check starts a process in each container
+    timeout: 10s
     start_period: 60s
 
 services:

@@ -13,17 +13,12 @@ x-image: &image
   image: shoal
   pull_policy: never
 
-x-health: &health
-  interval: 2s
-  timeout: 3s
-  start_period: 60s
-  retries: 3
-
 x-node: &node
   <<: *image
+  # The options go into a file in /data, where CONFIG REWRITE saves users and settings. The latest change wins.
   # A container keeps its name when it restarts, but not its address.
   entrypoint: >-
-    shoal-server --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
+    shoal-with-config --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
     --cluster-single-shard yes --cluster-replicas-vote yes --cluster-databases 16 --cluster-sentinel-port 26379
     --cluster-durable-replicas 1 --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
     --cluster-preferred-endpoint-type hostname --cluster-resolve-hostnames yes --shutdown-on-sigterm failover
@@ -34,7 +29,8 @@ x-node: &node
   stop_grace_period: 60s
   # In durable mode, a node that restarts with less data cannot overwrite the others.
   restart: unless-stopped
-  healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:6379"]}
+  environment: {SHOAL_TARGET: "127.0.0.1:6379", XDG_STATE_HOME: /dev/shm}
+  healthcheck: {disable: true}  # each check starts a process, so the service "shard" checks all nodes at once
 
 services:
   node-0:
@@ -56,27 +52,29 @@ services:
   # Runs at every start. Creates the shard, or waits until it serves again.
   create:
     <<: *image
-    entrypoint: [shoal, create, --single-shard, --if-needed, "--yes"]
+    entrypoint: [shoal-job, create, --single-shard, --if-needed, "--yes"]
     command: ["node-0:6379", "node-1:6379", "node-2:6379"]
-    depends_on:
-      node-0: {condition: service_healthy}
-      node-1: {condition: service_healthy}
-      node-2: {condition: service_healthy}
+    depends_on: [node-0, node-1, node-2]
+    post_start: [{command: [shoal-job, --wait]}]  # shows its errors in the terminal
     healthcheck: {disable: true}
-    tmpfs: [/data]
-    # For engines that ignore the conditions and start everything at once.
-    restart: on-failure:30
+    tmpfs: [/data, /tmp]
+    stop_signal: SIGKILL
 
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
   shard:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
+    environment: {SHOAL_TARGET: "node-0:6379,node-1:6379,node-2:6379", XDG_STATE_HOME: /dev/shm}
     tmpfs: [/data]
     stop_signal: SIGKILL
     depends_on:
       create: {condition: service_completed_successfully}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, --cluster, "node-0:6379", "node-1:6379", "node-2:6379"]}
+    healthcheck:
+      test: [CMD, shoal-health, --cluster, "node-0:6379", "node-1:6379", "node-2:6379"]
+      interval: 5s
+      timeout: 10s
+      start_period: 60s
 
 volumes:
   data-0:

@@ -50,7 +50,7 @@ def command_of(service: dict[str, Any], **environment: str) -> CommandLine:
 
     line = re.sub(r"\$\{(\w+):-([^}]*)\}", value, f"{service['entrypoint']} {service['command']}")
     program, *arguments = shlex.split(line)
-    assert program == "shoal-server"
+    assert program == "shoal-with-config"
     return parse_command_line(arguments)
 
 
@@ -65,7 +65,11 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
     assert service["ports"] == [f"{published}:{config.cluster_external_port}"]
     assert (config.cluster_announce_hostname, config.cluster_announce_client_port) == (name, port)
     assert service["environment"]["SHOAL_TARGET"] == f"127.0.0.1:{port}"
-    assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
+    if name in EXTRA_NODES:
+        assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
+    else:
+        assert service["healthcheck"] == {"disable": True}
+        assert f"{name}:{port}" in services["cluster"]["healthcheck"]["test"]
     assert service["volumes"] == [f"data-{port - 7000}:/data"]
 
 
@@ -73,7 +77,7 @@ def test_clients_are_sent_to_the_address_of_the_published_ports(services: dict[s
     config = config_from(command_of(services["node-0"]).directives)
     assert (config.cluster_announce_client_ipv4, config.cluster_preferred_endpoint_type) == (
         "127.0.0.1",
-        "ip",
+        "hostname",
     )
     command = command_of(services["node-0"], SHOAL_HOST="192.0.2.7", SHOAL_ENDPOINT="unknown-endpoint")
     config = config_from(command.directives)
@@ -93,13 +97,15 @@ def test_no_variable_has_an_empty_default(name: str) -> None:
     assert "-}" not in (DEPLOY / name).read_text()
 
 
-def test_the_cluster_is_made_of_all_nodes_once_they_are_healthy(services: dict[str, Any]) -> None:
+def test_the_cluster_is_made_of_all_nodes_once_they_have_started(services: dict[str, Any]) -> None:
     create = services["create"]
-    assert create["entrypoint"][0] == "shoal"
+    assert create["entrypoint"][0] == "shoal-job"
     options = build_parser().parse_args([*create["entrypoint"][1:], *create["command"]])
     assert list(map(str, options.addresses)) == ADDRESSES
     assert (options.yes, options.if_needed, options.replicas) == (True, True, 1)
-    assert create["depends_on"] == {node: {"condition": "service_healthy"} for node in NODES}
+    assert create["depends_on"] == list(NODES)
+    assert create["post_start"] == [{"command": ["shoal-job", "--wait"]}]
+    assert "restart" not in create
 
 
 def test_the_last_service_to_start_is_healthy_when_the_cluster_serves(services: dict[str, Any]) -> None:
