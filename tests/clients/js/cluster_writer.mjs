@@ -1,17 +1,17 @@
-// node cluster_writer.mjs ioredis|node-redis PORT: sets each key on standard input, with default options.
+// node cluster_writer.mjs ioredis|node-redis PORT HOST: sets each key on standard input, with default options.
 // Prints one line for each: OK, or the error.
 import { createInterface } from "node:readline";
 
-const [library, port] = process.argv.slice(2);
+const [library, port, host] = process.argv.slice(2);
 const ignore = () => {}; // without a listener, a lost connection would end the process
 
 async function connect() {
   if (library === "ioredis") {
     const { Cluster } = await import("ioredis");
-    return new Cluster([{ host: "127.0.0.1", port: Number(port) }]).on("error", ignore);
+    return new Cluster([{ host, port: Number(port) }]).on("error", ignore);
   }
   const { createCluster } = await import("redis");
-  return createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }] }).on("error", ignore).connect();
+  return createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }] }).on("error", ignore).connect();
 }
 
 const cluster = await connect();

@@ -1,4 +1,4 @@
-"""Podman as the engine of Docker Compose, in namespaces that stand for the user's machine."""
+"""Docker's engine or Podman, in namespaces that stand for the user's machine."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import os
 import socket
 import subprocess
 import threading
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -21,8 +21,10 @@ from tests.processes.nodes import wait_until
 ISOLATED = ("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", '"$@"; exit', "sh")
 """A prefix for a command line. All containers end with that command."""
 
-API_SOCKET = "/run/podman.sock"
+API_SOCKET = "/run/engine.sock"
 CONTAINER_SUBNETS = "10.88.0.0/15"
+PROXY_GROUP = 4242
+PODMAN_API = "/v4.0.0/libpod"
 HEALTH_INTERVAL_SECONDS = 2
 
 ENGINE_SETTINGS = """
@@ -43,6 +45,15 @@ driver = "overlay"
 runroot = "/run/containers/storage"
 graphroot = "{folder}/storage"
 """
+DOCKER_SETTINGS = {
+    "hosts": [f"unix://{API_SOCKET}"],
+    "storage-driver": "overlay2",
+    "exec-opts": ["native.cgroupdriver=cgroupfs"],
+    "default-address-pools": [{"base": CONTAINER_SUBNETS, "size": 24}],
+    "default-ulimits": {"nofile": {"Name": "nofile", "Soft": 4096, "Hard": 4096}},
+    "deprecated-key-path": "/run/docker-key.json",
+    "dns": ["127.0.0.1"],  # so the name of a stopped container is not looked up elsewhere
+}
 
 
 def run(*command: str | Path) -> str:
@@ -52,11 +63,33 @@ def run(*command: str | Path) -> str:
     return done.stdout
 
 
-@contextmanager
-def running_engine(folder: Path) -> Iterator[None]:
-    """Serve Docker's API, and point this process's environment at it."""
+def enter_namespaces(folder: Path) -> None:
+    """Set up the new namespaces, and point this process's environment at an engine in `folder`."""
     _configure(folder)
     _prepare_namespaces()
+
+
+@contextmanager
+def _running_docker(folder: Path) -> Iterator[None]:
+    proxy = folder / "proxy"
+    proxy.write_text(f'#!/bin/sh\nexec setpriv --regid {PROXY_GROUP} --keep-groups docker-proxy "$@"\n')
+    proxy.chmod(0o755)
+    paths = {"data-root": str(folder / "docker"), "userland-proxy-path": str(proxy)}
+    settings = folder / "daemon.json"
+    settings.write_text(json.dumps(DOCKER_SETTINGS | paths))
+    log = folder / "engine.log"
+    command = ["dockerd", "--config-file", str(settings)]
+    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as daemon:
+        try:
+            wait_until(lambda: daemon.poll() is not None or _get("/version"), "Docker serves")
+            assert daemon.poll() is None, log.read_text()
+            yield
+        finally:
+            daemon.terminate()
+
+
+@contextmanager
+def _running_podman(folder: Path) -> Iterator[None]:
     has_ended = threading.Event()
     health_checks = threading.Thread(target=_run_health_checks, args=(has_ended,), daemon=True)
     command = ["podman", "system", "service", "--time=0", f"unix://{API_SOCKET}"]
@@ -73,24 +106,35 @@ def running_engine(folder: Path) -> Iterator[None]:
             service.kill()
 
 
+ENGINES: dict[str, Callable[[Path], AbstractContextManager[None]]] = {
+    "podman": _running_podman,
+    "docker": _running_docker,
+}
+"""Each serves Docker's API for the length of a block."""
+
+
 def _prepare_namespaces() -> None:
-    """Hide the state of any other Podman. As on Docker Desktop, only published ports lead to containers."""
+    """Hide the state of any other engine. As on Docker Desktop, only published ports lead to containers."""
     is_isolated = os.getppid() == 1 and not run("ip", "link", "show", "up")
     assert is_isolated, "this changes mounts and the firewall, so it must run under ISOLATED"
     for path in ("/run", "/dev/shm"):
         run("mount", "-t", "tmpfs", "tmpfs", path)
     run("ip", "link", "set", "lo", "up")
     direct = f"-d {CONTAINER_SUBNETS} -p tcp --syn -m conntrack ! --ctstate DNAT"
-    run("iptables", "-A", "OUTPUT", *direct.split(), "-j", "DROP")
+    # Docker forwards published ports through a process, which its group sets apart from the clients.
+    of_clients = f"-m owner ! --gid-owner {PROXY_GROUP}"
+    run("iptables", "-A", "OUTPUT", *direct.split(), *of_clients.split(), "-j", "DROP")
 
 
 def _configure(folder: Path) -> None:
     (folder / "containers.conf").write_text(ENGINE_SETTINGS)
     (folder / "storage.conf").write_text(STORAGE_SETTINGS.format(folder=folder))
     (folder / "config.json").write_text(json.dumps({"cliPluginsExtraDirs": [str(COMPOSE / "bin")]}))
+    os.environ.pop("DOCKER_CONTEXT", None)
     os.environ.update(
         CONTAINERS_CONF=str(folder / "containers.conf"),
         CONTAINERS_STORAGE_CONF=str(folder / "storage.conf"),
+        DOCKER_BUILDKIT="0",
         DOCKER_CONFIG=str(folder),
         DOCKER_HOST=f"unix://{API_SOCKET}",
         PATH=f"{COMPOSE / 'bin'}:{os.environ['PATH']}:/usr/sbin",
@@ -101,21 +145,26 @@ def _run_health_checks(has_ended: threading.Event) -> None:
     """Run each container's health check until it has passed. Podman schedules them only under systemd."""
     passed = set()
     while not has_ended.wait(HEALTH_INTERVAL_SECONDS):
-        containers = _get("/containers/json")
+        containers = _get(f"{PODMAN_API}/containers/json")
         for container in containers or ():
             start = container["Id"], container["Pid"]
-            if start not in passed:
-                result = _get(f"/containers/{container['Id']}/healthcheck")
-                if result and result["Status"] == "healthy":
+            if start not in passed and container["State"] == "running":
+                result = _get(f"{PODMAN_API}/containers/{container['Id']}/healthcheck")
+                if (result and result["Status"] == "healthy") or _has_no_check(container["Id"]):
                     passed.add(start)
 
 
+def _has_no_check(container_id: str) -> bool:
+    details = _get(f"{PODMAN_API}/containers/{container_id}/json")
+    return bool(details) and details["Config"].get("Healthcheck", {}).get("Test", ["NONE"])[-1] == "NONE"
+
+
 def _get(path: str) -> Any:
-    """Call Podman's API. Returns None for an error, such as a container that is gone or has no check."""
+    """Call the engine's API. Returns None for an error, such as a container that is gone or has no check."""
     with closing(HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(DEADLINE_SECONDS)
         connection.sock.connect(API_SOCKET)
-        connection.request("GET", f"/v4.0.0/libpod{path}")
+        connection.request("GET", path)
         response = connection.getresponse()
         return json.load(response) if response.status == 200 else None

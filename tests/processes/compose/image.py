@@ -11,6 +11,7 @@ from tests.processes.compose.engine import run
 from tests.processes.releases import unpack_server
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
+NAME = "docker.io/library/shoal"
 BUILD = ("podman", "build", "--format=docker", "--layers=false")  # the other format has no HEALTHCHECK
 
 RELEASE_CONTAINERFILE = """
@@ -31,10 +32,20 @@ def prepare_context(context: Path, wheel: Path) -> None:
 
 
 def build(context: Path) -> None:
-    """Build the image `shoal`."""
+    """Build the image `shoal` in Podman's storage."""
     path = "ENV PATH=/usr/local/bin:/usr/bin:/bin"
     run("podman", "import", "--change", path, COMPOSE / "base-image.tar", "localhost/base")
-    run(*BUILD, "--build-arg", "BASE=localhost/base", "--tag", "shoal", context)
+    run(*BUILD, "--build-arg", "BASE=localhost/base", "--tag", NAME, context)
+
+
+def provide(engine: str, source: Path) -> None:
+    """Give the engine the image `shoal`, from an archive or from a folder of `prepare_context`."""
+    if source.is_file():
+        run("docker", "load", "--input", source)
+        return
+    build(source)
+    if engine != "podman":
+        run("sh", "-c", f"podman save {NAME} | docker load")
 
 
 def build_release(commit: str, folder: Path) -> None:
@@ -42,4 +53,4 @@ def build_release(commit: str, folder: Path) -> None:
     folder.mkdir()
     unpack_server(commit, folder)
     (folder / "Containerfile").write_text(RELEASE_CONTAINERFILE)
-    run(*BUILD, "--tag", f"shoal:{commit}", folder)
+    run("docker", "build", "--file", folder / "Containerfile", "--tag", f"shoal:{commit}", folder)

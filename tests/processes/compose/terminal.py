@@ -14,6 +14,7 @@ from tests.processes.compose.engine import run
 
 LONGER_TIMEOUTS = {
     "timeout: 3s": "timeout: 60s",
+    "timeout: 10s": "timeout: 60s",
     "start_period: 60s": "start_period: 600s",
     "node-timeout 5000": "node-timeout 15000 --cluster-manual-failover-timeout 60000",
 }
@@ -21,10 +22,13 @@ LONGER_TIMEOUTS = {
 
 
 class Terminal(Place):
+    has_shipped_timeouts = False
+
     def use_compose_file(self, source: Path, image: str = "shoal") -> None:
         text = source.read_text().replace("image: shoal\n", f"image: {image}\n")
-        for timeout, longer in LONGER_TIMEOUTS.items():
-            text = text.replace(timeout, longer)
+        if not self.has_shipped_timeouts:
+            for timeout, longer in LONGER_TIMEOUTS.items():
+                text = text.replace(timeout, longer)
         (self.folder / "compose.yaml").write_text(text)
 
     def type(self, command: str, shown: str = "") -> None:
@@ -54,17 +58,28 @@ class Terminal(Place):
 
 @contextmanager
 def open_terminal(folder: Path) -> Iterator[Terminal]:
-    """Yield a terminal, and then empty the private engine. After a failure, print the containers' logs."""
+    """Yield a terminal, and then empty the private engine. After a failure, save the containers' logs."""
     folder.mkdir()
     terminal = Terminal(folder)
     terminal.environment["HOME"] = str(folder)
     try:
         yield terminal
     except Exception:
-        for name in run("podman", "ps", "--all", "--format={{.Names}}").split():
-            print(f"--- {name}", flush=True)
-            subprocess.run(["podman", "logs", "--tail=12", name], check=False)
+        for name in _containers():
+            with (folder / f"{name}.log").open("w+") as log:
+                subprocess.run(["docker", "logs", name], stdout=log, stderr=log, check=False)
+                log.seek(0)
+                print(f"--- {name}\n", *log.readlines()[-12:], flush=True)
         raise
     finally:
-        run("podman", "rm", "--all", "--force", "--time=0")
-        run("podman", "volume", "prune", "--force")
+        if containers := _containers():
+            subprocess.run(
+                ["docker", "kill", *containers], capture_output=True, check=False
+            )  # some have ended
+            run("docker", "rm", "--force", *containers)
+        if volumes := run("docker", "volume", "ls", "--quiet").split():
+            run("docker", "volume", "rm", *volumes)
+
+
+def _containers() -> list[str]:
+    return run("docker", "ps", "--all", "--format={{.Names}}").split()

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 import socket
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import pytest
 import redis
@@ -19,8 +23,9 @@ from tests.processes.compose.terminal import Terminal
 from tests.processes.compose.writers import CLIENTS, Writer, is_timeout
 from tests.processes.nodes import HOST, ask, wait_until
 
-RELEASE = "81a858dc"
-"""0.4.0, whose Compose cluster had one address for all clients."""
+RELEASES = {"0.4.0": "81a858dc", "0.5.0": "048b64a0"}
+IDLE_SECONDS = 60
+MAX_IDLE_SHARE = 0.1
 LAN_ADDRESS = "192.0.2.7"
 IMPORT = "import shoal.node.runtime.cluster_node"
 UP = "docker compose up --detach --wait"
@@ -50,6 +55,7 @@ class GuideTrial:
             "Kill a primary": self._check_failover,
             "Bring it back": self._check_return,
             "Restart with other settings": self._check_restart,
+            "Remove the shard": self._check_shrinking,
             "Remove it": self._check_removal,
         }
         self._terminal.follow(GUIDES / "compose.md", checks)
@@ -128,20 +134,24 @@ class GuideTrial:
         self._check_keys(connect(port=7107, password=self._terminal.environment["REDISCLI_AUTH"]))
         self._terminal.type("REDISCLI_AUTH= shoal cli -p 7100 PING", "(error) NOAUTH ...")
         self._terminal.type("docker compose exec node-6 shoal check")
-        self._terminal.type("docker compose stop node-7")
-        self._terminal.type("docker wait shoal-node-7-1", "0")
-        self._terminal.type("docker compose logs --tail 10 node-7", "... DB saved on disk ...")
+
+    def _check_shrinking(self) -> None:
+        self._check_keys(connect(port=7100, password=self._terminal.environment["REDISCLI_AUTH"]))
+        self._terminal.type("docker compose stop node-0")
+        self._terminal.type("docker wait shoal-node-0-1", "0")
+        self._terminal.type("docker compose logs --tail 20 node-0", "... DB saved on disk ...")
+        self._terminal.type("shoal info || true", "... did not answer: ... keys in ...")
 
     def _check_removal(self) -> None:
-        assert run("podman", "ps", "--all", "--quiet") == ""
-        assert "shoal_" not in run("podman", "volume", "ls", "--quiet")
+        assert run("docker", "ps", "--all", "--quiet") == ""
+        assert "shoal_" not in run("docker", "volume", "ls", "--quiet")
 
 
 def one_container(terminal: Terminal) -> None:
     """The image's health check finds the nodes of `shoal up`, and a client on the host reaches them."""
     (command,) = re.findall(r"^docker run .* shoal up .*", (DEPLOY / "README.md").read_text(), re.MULTILINE)
     terminal.type(command.replace("docker run", "docker run --name cluster"))
-    health = partial(run, "podman", "inspect", "--format={{.State.Health.Status}}", "cluster")
+    health = partial(run, "docker", "inspect", "--format={{.State.Health.Status}}", "cluster")
     wait_until(lambda: health() == "healthy\n", "the container is healthy")
     with connect(password="SECRET") as client:
         assert all(client.set(key, key) for key in "abc")
@@ -159,18 +169,74 @@ def self_managing(terminal: Terminal) -> None:
     terminal.follow(DEPLOY / "self-managing/README.md", {"Connect": read_from_host})
 
 
+def single_shard(terminal: Terminal) -> None:
+    """The tool needs no address, and keys and saved users survive a kill of all containers."""
+    tool = "docker compose exec shard shoal"
+    terminal.use_compose_file(DEPLOY / "single-shard/compose.yaml")
+    terminal.type(UP)
+    terminal.type(f"{tool} cli SET greeting hello", "OK")
+    terminal.type(f"{tool} call ACL SETUSER app on '>secret' '~*' +@all")
+    terminal.type(f"{tool} call CONFIG REWRITE")
+    terminal.type("docker compose kill")
+    terminal.type(UP)
+    terminal.type(f"{tool} info")
+    terminal.type(f"{tool} cli --user app --pass secret GET greeting", '"hello"')
+
+
+def failed_start(terminal: Terminal) -> None:
+    """`up --wait` ends and says why. Once the cause is gone, it succeeds, also without a removed node."""
+    terminal.use_compose_file(DEPLOY / "compose.yaml")
+    terminal.type("docker compose up --detach node-3")
+    wait_until(lambda: ask(7003, "CONFIG", "SET", "requirepass", "other"), "node-3 has a password")
+    terminal.type(f"{UP} --no-recreate 2>&1", "... [ERR] ... node-3:7003 wants a password ...")
+    terminal.type("docker compose restart node-3")
+    terminal.type(UP)
+    terminal.type(f"shoal del-node {HOST}:7000 node-5 --yes")
+    terminal.type("docker compose down")
+    terminal.type(UP)
+
+
+def idle(terminal: Terminal) -> str:
+    """The engine and the health checks use little CPU time. Only Docker's engine keeps running the checks."""
+    terminal.use_compose_file(DEPLOY / "compose.yaml")
+    shares = []
+    for profile in ("", "extra"):
+        terminal.type(f"COMPOSE_PROFILES={profile} {UP}")
+        before = _cpu_seconds_without_nodes()
+        time.sleep(IDLE_SECONDS)
+        shares.append((_cpu_seconds_without_nodes() - before) / IDLE_SECONDS)
+    assert max(shares) <= MAX_IDLE_SHARE, shares
+    return f"{shares[0]:.1%} of a core with six nodes, {shares[1]:.1%} with eight"
+
+
+def _cpu_seconds_without_nodes() -> float:
+    """Add up all other processes of this namespace, with their children that have ended."""
+    ticks = 0
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if b"shoal-server" not in (process / "cmdline").read_bytes():
+                fields = (process / "stat").read_text().rpartition(")")[2].split()
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
 def upgrade(terminal: Terminal) -> None:
-    """The volumes and the .env files of the last release's Compose clusters come up whole."""
-    build_release(RELEASE, terminal.folder / RELEASE)
+    """The volumes and the .env files of earlier releases' Compose clusters come up whole."""
+    for commit in RELEASES.values():
+        build_release(commit, terminal.folder / commit)
     run("ip", "address", "add", LAN_ADDRESS, "dev", "lo")
-    _upgrade_cluster(terminal, "SHOAL_ENDPOINT=unknown-endpoint", HOST)
-    _upgrade_cluster(terminal, f"SHOAL_HOST={LAN_ADDRESS}", LAN_ADDRESS)
+    _upgrade_cluster(
+        terminal, "0.5.0", "SHOAL_PASSWORD=secret SHOAL_PORT_PREFIX=710", port=7100, password="secret"
+    )
+    _upgrade_cluster(terminal, "0.4.0", "SHOAL_ENDPOINT=unknown-endpoint")
+    _upgrade_cluster(terminal, "0.4.0", f"SHOAL_HOST={LAN_ADDRESS}", host=LAN_ADDRESS)
     _upgrade_self_managing(terminal)
 
 
-def _start_release(terminal: Terminal, file: str, setting: str) -> None:
-    terminal.use_compose_file(terminal.folder / RELEASE / "deploy" / file, f"shoal:{RELEASE}")
-    terminal.type(f"echo {setting} > .env")
+def _start_release(terminal: Terminal, version: str, file: str, settings: str) -> None:
+    commit = RELEASES[version]
+    terminal.use_compose_file(terminal.folder / commit / "deploy" / file, f"shoal:{commit}")
+    terminal.type(f"printf '%s\\n' {settings} > .env")
     terminal.type(UP)
 
 
@@ -180,23 +246,34 @@ def _restart_upgraded(terminal: Terminal, file: str) -> None:
     terminal.type(UP)
 
 
-def _upgrade_cluster(terminal: Terminal, setting: str, host: str) -> None:
+def _upgrade_cluster(
+    terminal: Terminal, version: str, settings: str, *, host: str = HOST, port: int = 7000, password: str = ""
+) -> None:
     keys = [f"key:{number}" for number in range(300)]
-    _start_release(terminal, "compose.yaml", setting)
-    with connect(host) as client:
-        assert client.info("server")["shoal_version"] == "0.4.0"
+    _start_release(terminal, version, "compose.yaml", settings)
+    with connect(host, port, password) as client:
+        assert client.info("server")["shoal_version"] == version
         client.mset_nonatomic({key: key for key in keys})
     _restart_upgraded(terminal, "compose.yaml")
-    terminal.type(f"shoal check {host}:7000 --strict")
-    with connect(host) as client:
+    terminal.type(f"export REDISCLI_AUTH={password}")
+    terminal.type(f"shoal check {host}:{port} --strict")
+    with connect(host, port, password) as client:
         assert client.mget_nonatomic(keys) == keys
+    if version == max(RELEASES):  # the way back leaves an outdated AOF behind
+        terminal.type("docker compose down")
+        _start_release(terminal, version, "compose.yaml", settings)
+        with connect(host, port, password) as client:
+            assert client.set(keys[0], "changed", get=True) == keys[0]
+        _restart_upgraded(terminal, "compose.yaml")
+        with connect(host, port, password) as client:
+            assert client.mget_nonatomic(keys) == ["changed", *keys[1:]]
     terminal.type("docker compose down --volumes")
 
 
 def _upgrade_self_managing(terminal: Terminal) -> None:
     """An unset SHOAL_PASSWORD must not count as an edit, which would reset the shared default user."""
     cli = "docker compose exec node redis-cli -p 6380 -n 1"
-    _start_release(terminal, "self-managing/compose.yaml", "SHOAL_SECRET=sixteen-or-more-characters")
+    _start_release(terminal, "0.4.0", "self-managing/compose.yaml", "SHOAL_SECRET=sixteen-or-more-characters")
     terminal.type(f"{cli} SET greeting hello", "OK")
     terminal.type(f"{cli} ACL SETUSER default '(+get ~marker)'", "OK")
     _restart_upgraded(terminal, "self-managing/compose.yaml")
@@ -204,9 +281,13 @@ def _upgrade_self_managing(terminal: Terminal) -> None:
     terminal.type(f"{cli} ACL LIST", "... ~marker ...")
 
 
-TRIALS: dict[str, Callable[[Terminal], None]] = {
+TRIALS: dict[str, Callable[[Terminal], str | None]] = {
     "guide": lambda terminal: GuideTrial(terminal).run(),
     "one-container": one_container,
     "self-managing": self_managing,
+    "single-shard": single_shard,
+    "failed-start": failed_start,
+    "idle": idle,
     "upgrade": upgrade,
 }
+"""A trial may return figures for the report."""
