@@ -5,24 +5,33 @@
 
 Options on the server's own command line would override saved settings at each start. And a saved default user
 would override a new `--requirepass`. So the options go into the file, and the latest change wins: an option
-replaces a saved value only if it was added, changed or removed since the last start.
+replaces a saved value only if it was added, changed or removed since the last start. The lines of an included
+file count as options.
 
 If the options turn the AOF on, it begins with the data of the snapshot.
 """
 
 from __future__ import annotations
 
+import glob
+import mmap
 import os
+import signal
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
+from shutil import copyfileobj
+from typing import BinaryIO
 
 from shoal.cli.local.included import ConfigReader, parse_line
 from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
-from shoal.node.server.config.command_line import parse_command_line
+from shoal.node.runtime.disk.config_files import RealFiles
+from shoal.node.server.config.command_line import StartupStopped, load_config, parse_command_line
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.support.text_files import read_text
 
@@ -30,26 +39,58 @@ CONFIG_FILE = "shoal.private.conf"
 """`shoal add-node` knows by this name that it may save passwords there."""
 LAST_OPTION = "# Option of the last start: "
 """CONFIG REWRITE keeps comments, so the file and this record of its options always change together."""
-RDB_HEADER_BYTES = 1 << 20
+UNUSED_USER = "# Unused while there is an aclfile: "
+"""The server does not start with users in both places."""
+HEADER_CHUNK_BYTES = 256
 
 
 def main(arguments: list[str]) -> None:
-    file = prepare(Path.cwd(), arguments)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 gets no signal without a handler
+    try:
+        file = prepare(Path.cwd(), arguments)
+    except StartupStopped as stopped:
+        print(stopped.text, file=sys.stderr if stopped.status else sys.stdout)
+        sys.exit(stopped.status)
+    except OSError as error:
+        sys.exit(f"Can't prepare the node's files: {error}")
     os.execvp("shoal-server", ["shoal-server", str(file)])
 
 
 def prepare(folder: Path, arguments: list[str]) -> Path:
-    """Update a node's files for these options, and return its configuration file."""
+    """Update a node's files for these options, and return its configuration file.
+
+    Raises StartupStopped for an invalid option, before it can replace a saved value.
+    """
     command_line = parse_command_line(arguments)
-    if command_line.file is not None:
-        sys.exit(f"Give only options, such as --include {command_line.file}")
+    if command_line.file is not None or command_line.reads_standard_input:
+        sys.exit(f"Give only options, such as --include {command_line.file or 'FILE'}")
+    config = load_config(command_line, RealFiles(), os.environ.get("SHOAL_DEFAULTS", ""))
+    options: list[str] = []
+    collect_options(command_line.directives, folder, options)
     file = folder / CONFIG_FILE
     old_lines = read_text(file).removesuffix("\n").split("\n") if file.exists() else []
-    new_lines = apply_options(old_lines, command_line.directives.splitlines())
-    carry_data_over(storage_of(folder, old_lines), storage_of(folder, new_lines))
+    new_lines = apply_options(old_lines, options)
+    old = storage_of(folder, old_lines) if old_lines else None
+    carry_data_over(old, storage_of(folder, new_lines), is_durable=bool(config.cluster_durable_replicas))
     if new_lines != old_lines:  # an ordinary restart must work on a full disk
-        save(file, new_lines)
+        text = "".join(f"{line}\n" for line in new_lines)
+        save(file, BytesIO(text.encode("utf-8", "surrogateescape")))
     return file
+
+
+def collect_options(text: str, folder: Path, options: list[str]) -> None:
+    """Append the directives of a valid text to `options`, with the included lines in place of `include`.
+
+    Otherwise CONFIG REWRITE would define an included user twice, and keep an included password forever.
+    """
+    for line in text.split("\n"):
+        name, arguments = parse_line(line)
+        if name == "include":
+            start = storage_of(folder, options).aof_folder.parent
+            for path in sorted(glob.glob(arguments[0], root_dir=start)):
+                collect_options(read_text(start / path), folder, options)
+        elif name and not name.startswith("#"):
+            options.append(line.strip(" \t\r"))
 
 
 def apply_options(lines: list[str], options: list[str]) -> list[str]:
@@ -57,12 +98,20 @@ def apply_options(lines: list[str], options: list[str]) -> list[str]:
     before = by_setting(line.removeprefix(LAST_OPTION) for line in lines if line.startswith(LAST_OPTION))
     now = by_setting(options)
     changed = {setting for setting in before | now if before.get(setting) != now.get(setting)}
-    kept = [line for line in lines if not line.startswith(LAST_OPTION) and setting_of(line) not in changed]
-    if "requirepass" in changed:
+    saved = [line.removeprefix(UNUSED_USER) for line in lines if not line.startswith(LAST_OPTION)]
+    kept = [line for line in saved if setting_of(line) not in changed]
+    if "requirepass" in changed and "user default" not in now:  # as in the server, `--user default` wins
         rules = password_rules(options)
         kept = [f"{line} {rules}" if setting_of(line) == "user default" else line for line in kept]
+    if value_of("aclfile", options):
+        saved_users = {setting for setting in by_setting(kept) if setting.startswith("user ")} - now.keys()
+        kept = [UNUSED_USER + line if setting_of(line) in saved_users else line for line in kept]
     added = [option for option in options if setting_of(option) in changed]
     return [*(LAST_OPTION + option for option in options), *kept, *added]
+
+
+def value_of(name: str, options: list[str]) -> str:
+    return "".join(dict(map(parse_line, options)).get(name, ()))
 
 
 def by_setting(lines: Iterable[str]) -> dict[str, list[str]]:
@@ -82,7 +131,7 @@ def setting_of(line: str) -> str:
 
 def password_rules(options: list[str]) -> str:
     """Return the ACL rules that do to a user what the options' `requirepass` does."""
-    password = "".join(dict(map(parse_line, options)).get("requirepass", ()))
+    password = value_of("requirepass", options)
     return f"resetpass #{sha256(os.fsencode(password)).hexdigest()}" if password else "nopass"
 
 
@@ -91,43 +140,121 @@ def storage_of(folder: Path, lines: list[str]) -> Storage:
     return Storage.from_values(folder, {name: arguments[-1] for name, arguments in values.items()})
 
 
-def carry_data_over(old: Storage, new: Storage) -> None:
-    """Make sure that the node loads its latest data. It reads either the AOF or the snapshot, never both."""
-    had_aof = old.uses_aof and not old.off_marker.exists() and not is_from_old_release(old.snapshot)
-    if had_aof and not new.uses_aof and new.is_data_in_aof():
-        sys.exit("Only the AOF has the latest writes. Start with appendonly yes, and stop cleanly first.")
-    if new.uses_aof and replace(new, uses_aof=had_aof).is_data_in_aof() is False:
+def carry_data_over(old: Storage | None, new: Storage, *, is_durable: bool) -> None:
+    """Make sure that the node loads its latest data. It reads either the AOF or the snapshot, never both.
+
+    `old` is None if this program has not started the node before. A durable node keeps an AOF that was not
+    turned off, because its nodes.conf vouches for that file.
+    """
+    if old is not None and not (new.uses_aof and new.has_aof):
+        check_aof_is_dispensable(old)
+    if not new.uses_aof or not new.snapshot.is_file():
+        return
+    if not new.has_aof:
+        adopt_snapshot(new)
+    elif was_aof_off(old, new):
+        if replace(new, uses_aof=False).is_data_in_aof():
+            set_aside(new.snapshot)  # the times of copied files can mislead, so no save may overwrite it
+        else:
+            adopt_snapshot(new)
+    elif not is_durable and is_snapshot_from_later_run(new, is_first_start=old is None):
         adopt_snapshot(new)
 
 
-def is_from_old_release(snapshot: Path) -> bool:
-    """Whether a release before 0.6 saved this, as after a downgrade. Its Compose file had no AOF."""
-    if not snapshot.exists():
+def check_aof_is_dispensable(old: Storage) -> None:
+    if old.uses_aof and not old.off_marker.exists() and replace(old, uses_aof=False).is_data_in_aof():
+        sys.exit(
+            "Only the AOF may have the latest writes, and these options would ignore it."
+            " Start with the previous ones, and run CONFIG SET appendonly no and SAVE first."
+        )
+
+
+def was_aof_off(old: Storage | None, new: Storage) -> bool:
+    """Whether the node is known to have run without its AOF."""
+    if new.off_marker.exists():
+        return True
+    if old is not None:
+        return not old.uses_aof
+    return new.manifest.exists() and not any(new.aof_folder.glob("*.incr.aof"))  # left by BGREWRITEAOF
+
+
+def is_snapshot_from_later_run(storage: Storage, *, is_first_start: bool) -> bool:
+    """Whether the snapshot supersedes the AOF, as after a run with the Compose file of 0.5, which has none.
+
+    It must have begun after the last write to the AOF. Its header has that time. The file's own time proves
+    nothing: it is that of a copy, or of the end of a save that lacks the writes made meanwhile.
+    And an AOF that has the snapshot's replication ID was on in that run.
+    """
+    files = [path for path in (single_file_aof(storage), *storage.aof_folder.glob("*")) if path.is_file()]
+    last_write = max(path.stat().st_mtime for path in files)
+    if storage.snapshot.stat().st_mtime <= last_write:
         return False
-    with snapshot.open("rb") as file:
-        header = file.read(RDB_HEADER_BYTES)
-    return b"\xfa\x07repl-id" in header and b"shoal-ancestry" not in header
+    header = read_header(storage.snapshot)
+    if int(header.get(b"ctime", 0)) <= last_write:
+        return False
+    if b"repl-id" not in header:  # the node had no replica
+        return is_first_start or not storage.manifest.exists()
+    return not any(contains(path, header[b"repl-id"]) for path in files)
+
+
+def read_header(snapshot: Path) -> dict[bytes, bytes]:
+    """Return the auxiliary fields at the start of a snapshot, as far as they are readable."""
+    # These imports are slow, and many starts do not need them.
+    from shoal.node.persistence.errors import RdbError
+    from shoal.node.persistence.rdb_reader import Auxiliary, RdbReader
+
+    fields: dict[bytes, bytes] = {}
+    reader = RdbReader(skips_unknown_types=True)
+    with snapshot.open("rb") as file, suppress(RdbError):
+        while chunk := file.read(HEADER_CHUNK_BYTES):
+            for event in reader.feed(chunk):
+                if not isinstance(event, Auxiliary):
+                    return fields
+                fields[event.name] = event.value
+    return fields
+
+
+def contains(path: Path, text: bytes) -> bool:
+    if not path.stat().st_size:  # an empty file cannot be mapped
+        return False
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ) as content:
+        return content.find(text) >= 0
+
+
+def single_file_aof(storage: Storage) -> Path:
+    return storage.snapshot.with_name(storage.aof_name)
 
 
 def adopt_snapshot(storage: Storage) -> None:
-    """Make the snapshot a single-file AOF, which the server takes as the base of a new one."""
-    if storage.aof_folder.exists():
-        storage.aof_folder.rename(f"{storage.aof_folder}{UNUSED_AOF_SUFFIX}{time.time_ns()}")
-    aof = storage.snapshot.with_name(storage.aof_name)
-    if not aof.exists():
-        print(f"The AOF begins with the data of {storage.snapshot}.", flush=True)
-        aof.hardlink_to(storage.snapshot)
+    """Copy the snapshot to a single-file AOF, which the server takes as the base of a new one.
+
+    Some mounts have no hard links. And with one, a file copied over the snapshot would overwrite the AOF too.
+    """
+    set_aside(single_file_aof(storage))
+    set_aside(storage.aof_folder)
+    print(f"The AOF begins with the data of {storage.snapshot}.", flush=True)
+    with storage.snapshot.open("rb") as snapshot:
+        save(single_file_aof(storage), snapshot)
 
 
-def save(file: Path, lines: list[str]) -> None:
-    """Replace the file atomically. It has passwords, so only its owner may read it."""
+def set_aside(path: Path) -> None:
+    if path.exists():
+        unused = path.rename(f"{path}{UNUSED_AOF_SUFFIX}{time.time_ns()}")
+        print(f"{path} is older than the node's other data. It is kept as {unused}.", flush=True)
+
+
+def save(file: Path, content: BinaryIO) -> None:
+    """Replace the file atomically. It may have passwords, so only its owner may read it."""
     temporary = file.with_suffix(".tmp")
     temporary.touch(mode=0o600)
-    with temporary.open("w", encoding="utf-8", errors="surrogateescape") as stream:
-        stream.writelines(f"{line}\n" for line in lines)
-        stream.flush()
-        os.fsync(stream.fileno())
-    temporary.replace(file)
+    try:
+        with temporary.open("wb") as stream:
+            copyfileobj(content, stream)
+            stream.flush()
+            os.fsync(stream.fileno())
+        temporary.replace(file)
+    finally:
+        temporary.unlink(missing_ok=True)  # a partial copy would keep the disk full
 
 
 if __name__ == "__main__":

@@ -12,6 +12,8 @@ import pytest
 import redis
 
 from shoal.cli.settings.saving import IMAGE_CONFIG_FILE
+from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.server.config.command_line import StartupStopped
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import HOST, Node
@@ -23,13 +25,14 @@ AOF = ("--appendonly", "yes")
 
 
 @contextmanager
-def started(folder: Path, *options: str, password: str = "") -> Iterator[redis.Redis]:
+def started(folder: Path, *options: str, password: str = "", login: str = "") -> Iterator[redis.Redis]:
     """Yield a client of a node that saves no snapshot by itself."""
-    file = prepare(folder, [*options, "--requirepass", password])
+    file = prepare(folder, ["--requirepass", password, *options])
+    login = login or password
     node = Node(folder, command=(*SHOAL, str(file)))
     try:
         node.start()
-        with redis.Redis(HOST, node.port, password=password, socket_timeout=DEADLINE_SECONDS) as client:
+        with redis.Redis(HOST, node.port, password=login, socket_timeout=DEADLINE_SECONDS) as client:
             yield client
     finally:
         node.end()
@@ -44,6 +47,8 @@ def started(folder: Path, *options: str, password: str = "") -> Iterator[redis.R
         (["typo 1"], ["typo 1"], [], []),
         ([], ["slave-priority 1"], ["replica-priority 2"], ["replica-priority 2"]),
         ([], ["user a on", "user b on"], ["user a off"], ["user b on", "user a off"]),
+        (["requirepass a", "user default >b"], ["user default >b"], ["user default >b"], ["user default >b"]),
+        ([], ["user a on"], ["aclfile users"], ["aclfile users"]),
     ],
 )
 def test_the_latest_change_wins(before, saved, now, expected):
@@ -83,14 +88,94 @@ def test_the_latest_data_is_loaded_when_the_aof_is_turned_on_or_off(tmp_path):
         assert client.incr("starts") == 4
 
 
-@pytest.mark.parametrize(("field", "is_adopted"), [(b"shoal-ancestry", False), (b"", True)])
-def test_a_later_snapshot_replaces_the_aof_only_after_a_downgrade(tmp_path, field, is_adopted):
-    prepare(tmp_path, list(AOF))
-    (tmp_path / "appendonlydir").mkdir()
-    for ending in ("manifest", "1.incr.aof"):
-        file = tmp_path / f"appendonlydir/appendonly.aof.{ending}"
-        file.touch()
-        os.utime(file, (0, 0))
-    (tmp_path / "dump.rdb").write_bytes(b"REDIS0011\xfa\x07repl-id" + field)
-    prepare(tmp_path, list(AOF))
+@pytest.mark.processes
+def test_an_included_file_still_sets_users_and_the_password_after_a_rewrite(tmp_path):
+    included = tmp_path / "secrets.conf"
+    for password in ("first", "second"):
+        included.write_text(f"# the app's login\nuser app on >{password}\nrequirepass {password}\n")
+        with started(tmp_path, "--include", str(included), login=password) as client:
+            client.config_rewrite()
+            assert client.auth(password, "app")
+
+
+def test_saved_users_return_when_the_acl_file_is_removed():
+    assert apply_options(apply_options(["user a on"], ["aclfile users"]), []) == ["user a on"]
+
+
+def test_an_invalid_option_replaces_no_saved_value(tmp_path):
+    file = prepare(tmp_path, [])
+    file.write_text("hz 30\n")
+    with pytest.raises(StartupStopped):
+        prepare(tmp_path, ["--hz", "fast"])
+    assert file.read_text() == "hz 30\n"
+
+
+def write(file: Path, content: bytes, modified: int) -> None:
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes(content)
+    os.utime(file, (modified, modified))
+
+
+def write_snapshot(folder: Path, began: int, modified: int, replid: bytes = b"this-run") -> bytes:
+    fields = {b"ctime": b"%d" % began, b"repl-id": replid}
+    header = b"".join(b"\xfa" + encode_string(name) + encode_string(value) for name, value in fields.items())
+    content = b"REDIS0011" + header + b"\xff" + bytes(8)
+    write(folder / "dump.rdb", content, modified)
+    return content
+
+
+def write_aof(folder: Path, modified: int) -> None:
+    write(folder / "appendonlydir/appendonly.aof.manifest", b"", modified)
+    write(folder / "appendonlydir/appendonly.aof.1.incr.aof", b"shoal-ancestry=aof-run", modified)
+
+
+@pytest.mark.parametrize("is_first_start", [True, False])
+@pytest.mark.parametrize(
+    ("began", "modified", "replid", "durable_replicas", "is_adopted"),
+    [
+        pytest.param(200, 201, b"other-run", "0", True, id="a downgrade"),
+        pytest.param(200, 201, b"aof-run", "0", False, id="a clean stop"),
+        pytest.param(200, 201, b"other-run", "1", False, id="durable mode"),
+        pytest.param(99, 101, b"other-run", "0", False, id="writes during the save"),
+        pytest.param(50, 100, b"other-run", "0", False, id="a copied volume"),
+        pytest.param(200, 100, b"other-run", "0", False, id="an archive with a fixed time"),
+    ],
+)
+def test_only_the_snapshot_of_a_later_run_replaces_the_aof(
+    tmp_path, *, is_first_start, began, modified, replid, durable_replicas, is_adopted
+):
+    options = [*AOF, "--cluster-durable-replicas", durable_replicas]
+    if not is_first_start:
+        prepare(tmp_path, options)
+    write_aof(tmp_path, 100)
+    write_snapshot(tmp_path, began, modified, replid)
+    prepare(tmp_path, options)
     assert (tmp_path / "appendonly.aof").exists() == is_adopted
+    assert (tmp_path / "appendonlydir").exists() != is_adopted
+
+
+def test_the_aof_of_an_abandoned_upgrade_is_a_copy_that_a_later_snapshot_replaces(tmp_path):
+    aof = tmp_path / "appendonly.aof"
+    first = write_snapshot(tmp_path, 50, 50)
+    prepare(tmp_path, list(AOF))
+    os.utime(aof, (100, 100))
+    second = write_snapshot(tmp_path, 200, 200, b"next-run")
+    assert aof.read_bytes() == first
+    prepare(tmp_path, list(AOF))
+    assert aof.read_bytes() == second
+
+
+def test_a_snapshot_is_kept_if_an_aof_that_was_turned_off_looks_newer(tmp_path):
+    snapshot = write_snapshot(tmp_path, 50, 50)
+    write_aof(tmp_path, 100)
+    (tmp_path / "appendonlydir/appendonly.aof.off").touch()
+    prepare(tmp_path, list(AOF))
+    assert [path.read_bytes() for path in tmp_path.glob("dump.rdb.unused-*")] == [snapshot]
+
+
+def test_a_new_name_for_an_aof_with_the_latest_writes_is_refused(tmp_path):
+    prepare(tmp_path, list(AOF))
+    write_snapshot(tmp_path, 50, 50)
+    write_aof(tmp_path, 100)
+    with pytest.raises(SystemExit, match="Only the AOF"):
+        prepare(tmp_path, [*AOF, "--appenddirname", "other"])
