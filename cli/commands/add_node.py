@@ -109,6 +109,7 @@ async def run_add_node(
         with trio.move_on_after(SERVING_TIMEOUT):
             await wait_until({new: link}, accepts_commands)
             await wait_for_voters([cluster.connection(each.id) for each in cluster.view.nodes])
+        _journal(node).delete()
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
     return 0
@@ -126,8 +127,8 @@ async def _copy_settings(
 ) -> None:
     """Copy and save the settings. What an interrupted run has copied no longer differs, but is not saved."""
     local_ids = () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
-    journal = Journal("settings", [node.id])
-    is_resumed = journal.read(bool) is not None
+    journal = _journal(node)
+    is_resumed = journal.read(bool) is True
     journal.save(True)
     await copy_settings(
         cluster,
@@ -139,7 +140,12 @@ async def _copy_settings(
         local_ids=local_ids,
         is_resumed=is_resumed,
     )
-    journal.delete()
+    journal.save(False)
+
+
+def _journal(node: LiveNode) -> Journal:
+    """Return the record of an unfinished run. It holds whether copied settings may be unsaved."""
+    return Journal("settings", [node.id])
 
 
 def _lets_nodes_join(view: Topology) -> bool:
@@ -187,9 +193,13 @@ async def _read_after_first_handshake(link: Client) -> LiveNode:
 
 
 def _is_being_added(view: Topology, node: LiveNode, as_replica: bool, primary_id: str | None) -> bool:
-    """Whether the node has met this cluster, and has either no role yet or the requested one."""
+    """Whether the node has met this cluster, and either lacks its role or was left by an interrupted run."""
     seed = view.nodes[0]
     if node.id == seed.id or (known_ids(node) - {node.id}).isdisjoint(known_ids(seed)):
+        return False
+    lacks_role = node.entry.is_primary and (as_replica or primary_id is not None)
+    is_known_to_all = all(node.id in known_ids(member) for member in view.nodes)
+    if is_known_to_all and not lacks_role and _journal(node).read(bool) is None:
         return False
     if node.entry.is_primary:
         return not (node.entry.ranges or node.may_have_keys or view.replicas_of(node.id))

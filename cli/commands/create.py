@@ -25,6 +25,7 @@ from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.topology.health import check_slots
+from shoal.cli.topology.lost_nodes import is_alone
 from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_formed
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.planned import new_cluster
@@ -180,7 +181,7 @@ async def _replace_lost_node(
         primary_id = min(owners, key=lambda owner: len(view.replicas_of(owner)), default=None)
 
     quiet = Printer(as_json=True, out=io.StringIO())
-    if not node.entry.ranges:
+    if is_alone(node) or (node.is_primary and not node.entry.ranges):
         role = None if node.is_witness else primary_id
         await run_add_node(address, seed, credentials, quiet, replica=False, primary_id=role)
     await run_del_node(seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False)

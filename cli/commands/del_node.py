@@ -10,6 +10,7 @@ from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
@@ -24,6 +25,7 @@ from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_
 from shoal.cli.topology.former_members import AlreadyReset, find_former_member
 from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
+from shoal.cli.topology.lost_nodes import known_ids
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.single_shard import check_may_split
@@ -81,6 +83,7 @@ async def run_del_node(
             await _forget(cluster, node.id, printer)
         else:
             await _remove_drained(cluster, node, printer, force=force)
+        _journal(node.id).delete()
         printer.ok(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
     return 0
@@ -91,9 +94,23 @@ async def _find_node(cluster: Cluster, text: str) -> LiveNode | Unreachable | Al
     try:
         return cluster.view.find_member(text)
     except CliError:
-        if (former := await find_former_member(cluster, text)) is None:
+        former = await find_former_member(cluster, text)
+        if former is None or not _is_being_removed(cluster.view, former):
             raise
         return former
+
+
+def _is_being_removed(view: Topology, former: LiveNode | Unreachable | AlreadyReset) -> bool:
+    """Whether a step of the removal is left, or a run was interrupted after the last one."""
+    if isinstance(former, LiveNode):
+        return True
+    node_id = former.id if isinstance(former, AlreadyReset) else former.entry.id
+    is_known = any(node_id in known_ids(member) for member in view.nodes)
+    return is_known or _journal(node_id).read(bool) is not None
+
+
+def _journal(node_id: str) -> Journal:
+    return Journal("removal", [node_id])
 
 
 def _is_member(node: LiveNode | Unreachable | AlreadyReset, cluster: Cluster) -> TypeGuard[LiveNode]:
@@ -233,6 +250,7 @@ async def _why_primary_may_lack_data(cluster: Cluster, replica: LiveNode) -> str
 
 async def _forget_unreachable(cluster: Cluster, lost: Unreachable, printer: Printer) -> None:
     await _forget(cluster, lost.entry.id, printer)
+    _journal(lost.entry.id).delete()
     if lost.entry.id in running_but_unreachable(cluster.view):
         printer.warning(f"Node {lost} is unreachable from here, but seems to run: stop or reset it.")
     elif lost.entry.is_addressable:
@@ -261,6 +279,7 @@ async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer)
 
 async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
     """Send CLUSTER FORGET to all other nodes concurrently, so that gossip cannot add the node again."""
+    _journal(node_id).save(True)
     printer.step("Sending CLUSTER FORGET messages to the cluster...")
 
     async def forget(other: LiveNode) -> None:

@@ -67,7 +67,19 @@ def test_a_second_run_leaves_the_node_alone_once_it_is_in_use_again():
     cluster = Cluster(0, (1,))
     replica = cluster.nodes[1]
     removal = Invocation(cluster, "del-node", [replica.id])
-    removal.run()
+    removal.kill_at(2)
+    cluster.run(100)
     cluster.ask(replica, "CLUSTER", "ADDSLOTS", 0)
     removal.run()
     assert replica.view.myself.slot_count == 1
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_finished_removal_cannot_be_repeated(is_running):
+    cluster = Cluster(0, (1,))
+    removal = Invocation(cluster, "del-node", [cluster.nodes[1].id])
+    if not is_running:
+        cluster.nodes[1].kill()
+    removal.run()
+    with pytest.raises(CliError, match="no node"):
+        removal.run()

@@ -25,6 +25,23 @@ def test_add_node_converges(role):
     assert cluster.ask(cluster.nodes[-1], "DBSIZE") == len(role)
 
 
+@pytest.mark.parametrize("role", [(), ("--replica",)], ids=["primary", "replica"])
+def test_a_finished_add_node_cannot_be_repeated(role):
+    command = add_node(*role)
+    command.run()
+    with pytest.raises(CliError, match="is not empty"):
+        command.run()
+
+
+def test_add_node_needs_no_journal_to_finish_a_replica():
+    command = add_node("--replica")
+    cluster = command.cluster
+    cluster.ask(cluster.nodes[-1], "CLUSTER", "MEET", *cluster.nodes[0].address)
+    cluster.run(2000)
+    command.run()
+    assert cluster.nodes[-1].view.myself.is_replica
+
+
 def test_add_node_tries_to_save_the_settings_that_a_killed_run_has_copied():
     command = add_node()
     command.kill_at(1)
