@@ -24,6 +24,7 @@ from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import describe_event, is_detail
 from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.names import NodeNames
+from shoal.cli.topology.reports import with_names
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import ranges_of
 
@@ -66,7 +67,7 @@ async def run_why(
     ]
     rows = [describe_event(event, poll) for event in events[-_EVENTS_SHOWN:]]
     for fact in subject.facts:
-        printer.line(poll.topology.with_names(fact))
+        printer.line(with_names(fact, poll.topology, printer))
     for note in subject.notes:
         printer.line(note)
     _print_findings([*problems, *cautions], action, poll.topology, printer)
@@ -127,7 +128,7 @@ def _print_findings(
 
 def _print_summary(finding: Finding, view: Topology, printer: Printer) -> None:
     show = printer.warning if finding.is_warning else printer.error
-    show(view.with_names(finding.summary))
+    show(with_names(finding.summary, view, printer))
 
 
 async def _investigate(seed: Address, credentials: Credentials) -> tuple[Observer, list[Finding]]:

@@ -25,7 +25,7 @@ def print_check(
             print_node(view, node, printer)
     for text in health.unreachable:
         address, _, reason = text.partition(" ")
-        printer.warning(f"Node did not answer: {view.with_names(address)} {reason}")
+        printer.warning(f"Node did not answer: {with_names(address, view, printer)} {reason}")
     if health.disagreeing:
         printer.error("Nodes don't agree about configuration!")
         for text in health.disagreeing[:_DETAILS_SHOWN]:
@@ -86,7 +86,7 @@ def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "
         role = _REDIS_CLI_NOUNS[role]
     initial = role[0].upper()
     slots = _amount(node.slot_count, "slot", printer)
-    printer.line(f"{indent}{initial}: {node.id} {view.with_names(str(node.address))}")
+    printer.line(f"{indent}{initial}: {node.id} {node.address}")
     printer.line(f"{indent}   slots:{format_ranges(node.entry.ranges)} ({slots}) {role}")
     replicas = len(view.replicas_of(node.id))
     if node.is_witness:
@@ -96,6 +96,13 @@ def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "
     elif replicas:
         text = f"{replicas} additional replica(s)" if printer.mimics_redis_cli else count(replicas, "replica")
         printer.line(f"{indent}   {text}")
+    if node.entry.internal_name:
+        printer.line(f"{indent}   name: {node.entry.name}")
+
+
+def with_names(text: str, view: Topology, printer: Printer) -> str:
+    """Add the nodes' host names to their addresses, on a terminal. They would shift a script's columns."""
+    return text if printer.as_json or printer.mimics_redis_cli else view.with_names(text)
 
 
 def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> None:
@@ -104,7 +111,7 @@ def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> No
     for node in primaries:
         amounts = {"key": node.keys, "slot": node.slot_count, "replica": len(view.replicas_of(node.id))}
         columns = " | ".join(_amount(number, noun, printer) for noun, number in amounts.items())
-        printer.line(f"{view.with_names(str(node.address))} ({node.id[:8]}...) -> {columns}.")
+        printer.line(f"{with_names(str(node.address), view, printer)} ({node.id[:8]}...) -> {columns}.")
     keys = sum(node.keys for node in primaries)
     total = f"{_amount(keys, 'key', printer)} in {_amount(len(primaries), 'primary', printer)}."
     show = printer.ok if whole else printer.line

@@ -435,7 +435,7 @@ class Topology:
             matches = [lost for lost in self.absent if is_named(lost)]
         if len(matches) == 1:
             return matches[0]
-        known = self.with_names(", ".join(str(node.address) for node in self.nodes))
+        known = ", ".join(str(node.address) for node in self.nodes)
         raise CliError(f"no node {text} in this cluster; give a node's id or one of {known}")
 
     def find_primary(self, text: str) -> LiveNode:

@@ -172,3 +172,6 @@ def test_outside_the_nodes_network_the_tool_shows_and_accepts_their_host_names(p
         assert shoal("reshard", seed, "--ranges", slot, "--to", name, "--yes").status == 0
     assert " 0-1 " in second.ask("CLUSTER", "NODES")
     assert f"{published} (node-1)" in shoal("top", seed).out
+    report = shoal("check", seed).out
+    assert "\n   name: node-1\n" in report
+    assert "(node-1)" not in report + shoal("why", "node-1", seed).out
