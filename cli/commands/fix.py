@@ -80,6 +80,7 @@ async def run_fix(
     async with _open_for_repair(seed, credentials) as cluster:
         first_view = cluster.view
         first_node = first_view.nodes[0]
+        await reset_seed.refuse_if_removed(first_node, cluster.connection(first_node.id))
         await reset_seed.refuse_if_still_member(first_node, cluster.connection(first_node.id), printer)
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         recovers = bool(recovery.sentences) and not dry_run

@@ -59,7 +59,14 @@ def uncovered_slots(poll: ClusterPoll) -> Iterator[Finding]:
         can_stop_cluster=True,
     )
     has_absent_nodes = len(poll.live) < len(poll.members)
-    if orphans := _orphaned_replicas(poll):
+    if primary := poll.reference.redirects_to:
+        yield replace(
+            finding,
+            summary=f"{poll.topology.seed} was removed from its cluster, and owns no slots.",
+            evidence=["It redirects its clients to that cluster until it stops"],
+            advice=f"Stop it, or add it again with shoal add-node. See shoal why cluster {primary}",
+        )
+    elif orphans := _orphaned_replicas(poll):
         advice = (
             f"Their keys may be on {listing(orphans)}. First send CLUSTER FAILOVER TAKEOVER to the one with "
             f"the newest data. Only then: {_fix_command(poll)}"

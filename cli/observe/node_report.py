@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
 
+from shoal.cli.network.addresses import Address
 from shoal.cli.observe.activity import Activity, Counts
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.fields import as_number
@@ -61,6 +62,8 @@ class NodeReport:
     """The commands that the ACL user may not run, such as SLOWLOG GET."""
     endpoint_type: EndpointType = EndpointType.IP
     """Only the first report of the seed has it."""
+    redirects_to: Address | None = None
+    """A primary of the cluster from which the node was removed."""
 
     def continue_from(self, last: NodeReport, activity: Activity | None) -> None:
         """Fill in what needs the previous report of the same process."""

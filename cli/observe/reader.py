@@ -19,6 +19,7 @@ from shoal.cli.observe.requests import Requests
 from shoal.cli.observe.slow_log import SlowLog, parse_spikes
 from shoal.cli.observe.traffic import KeyMeter, SlotMeter
 from shoal.cli.topology.endpoints import parse_endpoint_type
+from shoal.cli.topology.former_members import redirect_target
 from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.info_fields import keys_by_database, other_databases
 from shoal.cli.topology.migrations import Dialect, parse_migration
@@ -78,6 +79,8 @@ class Reader:
             await self._read_cluster(report)
             if self._is_seed and last is None:
                 report.endpoint_type = parse_endpoint_type(await self._ask(("CLUSTER", "SLOTS")))
+            if len(report.node.view) == 1 and not report.node.entry.ranges:
+                report.redirects_to = redirect_target(report.node, await self._ask(("CLUSTER", "SLOTS")))
         if self._with_traffic:
             await self._read_traffic(report)
         report.polling_commands = self._requests.command_names

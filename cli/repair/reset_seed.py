@@ -13,6 +13,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.errors import UnavailableError
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.former_members import redirect_target
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.slot_sets import ALL_SLOTS
 
@@ -43,6 +44,18 @@ async def refuse_if_still_member(node: LiveNode, link: Client, printer: Printer)
                     "To use this node in a new cluster, send it CLUSTER RESET HARD first.",
                 ],
             )
+
+
+async def refuse_if_removed(node: LiveNode, link: Client) -> None:
+    """Raise UnavailableError for a removed node. With slots, it would take the writes that it redirects."""
+    if len(node.view) > 1:
+        return
+    (slots,) = await link.call_many([("CLUSTER", "SLOTS")])
+    if primary := redirect_target(node, slots):
+        raise UnavailableError(
+            f"{node.address} was removed from the cluster of {primary}, and redirects its clients there",
+            [_ADVICE],
+        )
 
 
 def refuse_if_nodes_vanished(first_view: Topology, view: Topology) -> None:

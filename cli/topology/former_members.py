@@ -12,6 +12,7 @@ from typing import NamedTuple
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address, parse_address
 from shoal.cli.network.client import connected
+from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_text, read_node
 from shoal.cli.topology.endpoints import Endpoints, parse_endpoint_type
@@ -38,6 +39,15 @@ async def find_former_member(cluster: Cluster, text: str) -> LiveNode | Unreacha
         if _is_named(former, text):
             return await _read_former(cluster, former, addresses) if entry.is_addressable else former
     return await _find_by_address(cluster, text)
+
+
+def redirect_target(node: LiveNode, slots: Reply) -> Address | None:
+    """Return a primary to which a removed node sends its clients, given its reply to CLUSTER SLOTS."""
+    match slots:
+        case [[_, _, [host, int() as port, bytes() as owner, *_], *_], *_] if len(node.view) == 1:
+            if expect_text(owner) != node.id:
+                return Address(expect_text(host) if host else node.address.host, port)
+    return None
 
 
 async def _find_by_address(cluster: Cluster, text: str) -> LiveNode | None:

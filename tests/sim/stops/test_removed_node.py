@@ -2,6 +2,7 @@
 
 import pytest
 
+from shoal.cli.errors import CliError
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 
@@ -33,6 +34,17 @@ def test_it_redirects_and_lists_the_slots_like_a_member(cluster):
     assert read(cluster, removed) == read(cluster, member)
     assert cluster.ask(removed, "CLUSTER", "SLOTS") == cluster.ask(member, "CLUSTER", "SLOTS")
     assert sorted(len(shard[3]) for shard in cluster.ask(removed, "CLUSTER", "SHARDS")) == [1, 2]
+
+
+def test_the_tool_recognizes_it_and_leaves_it_redirecting(cluster):
+    removed = remove_replica(cluster)
+    (finding,) = run_tool(cluster, "why cluster", first=removed)[1]["findings"]
+    assert "was removed" in finding["summary"]
+    assert "CLUSTERDOWN" not in str(finding)
+    with pytest.raises(CliError, match="was removed"):
+        run_tool(cluster, "fix", "--yes", first=removed)
+    run_tool(cluster, "del-node", "{}:{}".format(*removed.address), first=removed)
+    assert read(cluster, removed).startswith("MOVED")
 
 
 def test_no_client_goes_on_waiting_there(cluster):
