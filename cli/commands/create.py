@@ -13,11 +13,13 @@ from shoal.cli.commands.del_node import run_del_node
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_new_cluster
+from shoal.cli.diagnosis.resilience import too_few_voters
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links, connected, open_links
+from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.repair.reset_seed import refuse_if_still_member
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.creation import form_cluster, not_empty_error, read_candidate, require_empty
@@ -25,7 +27,7 @@ from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.topology.health import check_slots
-from shoal.cli.topology.lost_nodes import is_alone
+from shoal.cli.topology.lost_nodes import is_alone, primary_for_replacement
 from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_formed
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.planned import new_cluster
@@ -84,6 +86,9 @@ async def run_create(
             report(f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}")
         health = check_slots(cluster.view)
         print_check(cluster.view, health, printer)
+        if existing is not None and existing.replacements:  # a whole shard may have been given up
+            for finding in too_few_voters(poll_from_view(cluster.view, {})):
+                printer.warning(str(finding))
         if primary := cluster.view.single_shard:
             printer.line(f"Every node answers as a Sentinel for the name {primary.sentinel_name}:")
             secured = credentials.password is not None
@@ -173,16 +178,10 @@ async def _replace_lost_node(
     printer.step(f"{address} has lost its data. Adding it again, in place of node {lost_id}...")
     async with open_cluster(seed, credentials) as cluster, connected(address, credentials) as link:
         node = await read_node(link)
-    view = cluster.view
-    lost = next((entry for entry in view.nodes[0].view if entry.id == lost_id), None)
-    owners = [each.id for each in view.primaries if each.entry.ranges]
-    primary_id = node.entry.primary_id or (lost.primary_id if lost else None)
-    if primary_id not in owners:
-        primary_id = min(owners, key=lambda owner: len(view.replicas_of(owner)), default=None)
 
     quiet = Printer(as_json=True, out=io.StringIO())
     if is_alone(node) or (node.is_primary and not node.entry.ranges):
-        role = None if node.is_witness else primary_id
+        role = None if node.is_witness else primary_for_replacement(cluster.view, lost_id)
         await run_add_node(address, seed, credentials, quiet, replica=False, primary_id=role)
     await run_del_node(seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False)
     for warning in dict.fromkeys(quiet.warnings):

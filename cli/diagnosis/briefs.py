@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from shoal.cli.console.output import Json
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import forced_repair
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.topology.lost_nodes import takeover_advice
 from shoal.cli.topology.reports import format_ranges
@@ -100,7 +100,7 @@ def describe_outage(poll: ClusterPoll, outage: Finding) -> Json:
 
 def _displaced_advice(poll: ClusterPoll, findings: Sequence[Finding], finding: Finding) -> str:
     member = _node_of(poll, finding)
-    if member.slots and _needs_forced_repair(poll, findings, member):
+    if member.slots and best_replica(poll, member) and _needs_forced_repair(poll, findings, member):
         return takeover_advice(member.entry)
     if poll.is_self_managing:
         return f"The cluster forgets it once it is replaced. If that stalls: {_why(poll)}"

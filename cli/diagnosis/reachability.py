@@ -188,6 +188,8 @@ def _go_on_without(poll: ClusterPoll, member: Member) -> LastResort | None:
             node_command(poll.live[successor].node.address, "REPLICAOF", "NO", "ONE"),
             gives_up=[member.id],
         )
+    if any(owner.id == member.shard and is_down(poll, owner) for owner in poll.owners):
+        return None  # it may have its shard's last copy
     is_removable = member.id in poll.reference.entries and not (member.slots or poll.replicas_of(member))
     if not is_removable or not poll.live or running_spares(poll.topology, poll.states):
         return None

@@ -10,6 +10,7 @@ from shoal.cli.topology.liveness import Liveness, liveness
 from shoal.cli.topology.lost_nodes import is_alone, is_former_identity, known_ids, takeover_advice
 from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
+from shoal.cluster.quorum import is_majority
 from shoal.cluster.slots import SLOT_COUNT
 
 
@@ -111,15 +112,24 @@ class ExistingCluster:
         entries = (entry for node in self.view.nodes for entry in node.view)
         return any(entry.primary_id == primary.id and entry.id not in replaced for entry in entries)
 
+    def _has_running_replica(self, primary: NodeEntry) -> bool:
+        replicas = (entry for entry in self.view.nodes[0].view if entry.primary_id == primary.id)
+        return any(not liveness(self.view, entry.id).is_down for entry in replicas)
+
     def _advice_for_slots(self, lost: NodeEntry) -> list[str]:
         """Say how to serve a lost primary's slots. Its disk may only be unmounted, so the user decides."""
         seed = self.view.seed
         if not self._has_copy(lost):
             fix = f"shoal fix {seed} --fix-with-unreachable-primaries"
             return [f"No node has a copy of the keys of {lost.id[:8]}. To go on without them: {fix}"]
+        if not self._has_running_replica(lost):
+            return [f"Only a replica that is down has the keys of {lost.id[:8]}. Start it, and try again."]
+        voters = frozenset(self.view.voter_ids)
+        with_disks = voters - {entry.id for _, entry in self.replacements}
+        mode = "--force" if is_majority(voters, with_disks) else "--takeover"
         promote = (
             f"If the files of {lost.id[:8]} are gone for good, promote its replica, which may lack the last "
-            f"writes, and run this again: shoal failover {seed} {lost.id} --force"
+            f"writes, and run this again: shoal failover {seed} {lost.id} {mode}"
         )
         return [promote, takeover_advice(lost)]
 

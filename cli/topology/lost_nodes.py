@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 
 
@@ -26,6 +28,19 @@ def is_former_identity(entry: NodeEntry, node: LiveNode, view: Topology) -> bool
         return True
     lists = (member.cluster_info.get("cluster_replaced_nodes", "") for member in view.nodes)
     return any(f"{entry.id}={node.id}" in each for each in lists)
+
+
+def primary_for_replacement(view: Topology, lost_id: str) -> str | None:
+    """Return a lost replica's primary. For a lost primary, return the one with the fewest replicas.
+
+    Replicas that are down count too, because they return to their shards, or are replaced there.
+    """
+    primary_of = {entry.id: entry.primary_id for entry in view.nodes[0].view}
+    owners = [node.id for node in view.primaries if node.entry.ranges]
+    if primary_of.get(lost_id) in owners:
+        return primary_of[lost_id]
+    replicas = Counter(primary_of.values())
+    return min(owners, key=lambda owner: replicas[owner], default=None)
 
 
 def has_rejoined(view: Topology, node: LiveNode) -> bool:

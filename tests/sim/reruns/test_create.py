@@ -171,3 +171,39 @@ def test_a_refused_login_is_not_retried():
     with pytest.raises(CliError, match="wants a password"):
         create(cluster).run()
     assert cluster.scheduler.now - started_ms < 2000
+
+
+def test_a_replacement_does_not_take_the_place_of_a_stopped_replica():
+    cluster = Cluster(0, (1, 1, 1))
+    cluster.shards[0][1].kill()
+    wiped, successor = cluster.shards[1]
+    wipe(wiped)
+    create(cluster).run()
+    assert wiped.view.myself.shard_primary.id == successor.id
+
+
+def test_a_stopped_replica_with_the_last_copy_is_to_be_started(monkeypatch):
+    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 3)
+    cluster = Cluster(0, (0, 0, 1))
+    primary, replica = cluster.shards[2]
+    replica.kill()
+    wipe(primary)
+    with pytest.raises(CliError) as caught:
+        create(cluster).run()
+    assert "Start it" in str(caught.value.details)
+    warnings = str(run_tool(cluster, "check")[1]["warnings"])
+    assert "del-node" not in warnings
+    assert "TAKEOVER" not in warnings
+
+
+def test_the_advice_works_after_most_voters_have_lost_their_disks(monkeypatch):
+    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 5)
+    cluster = Cluster(0, (0, 1))
+    primary, replica = cluster.shards[1]
+    wipe(primary)
+    with pytest.raises(CliError) as caught:
+        create(cluster).run()
+    command, _, *arguments = caught.value.details[0].partition(": shoal ")[2].split()
+    Invocation(cluster, command, arguments).run()
+    assert "cannot outvote" in create(cluster).run()["warnings"][-1]
+    assert replica.view.myself.owns_slots
