@@ -105,10 +105,7 @@ async def run_add_node(
             if node.entry.primary_id != primary.id:  # a second REPLICATE could restart the sync
                 expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
             await _wait_until_joined(cluster, link, node, known, role=primary.id)
-        # A node refuses commands for a while after it starts, including keys migrated to it.
-        with trio.move_on_after(SERVING_TIMEOUT):
-            await wait_until({new: link}, accepts_commands)
-            await wait_for_voters([cluster.connection(each.id) for each in cluster.view.nodes])
+        await _wait_until_serving(cluster, link)
         _journal(node).delete()
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
@@ -283,3 +280,10 @@ async def _wait_until_joined(
     if any(entry.is_addressable and not entry.is_myself for entry in (await read_node(link)).view):
         raise CliError(f"{failure}, although it reaches the cluster", _NOT_ACCEPTED_ADVICE)
     raise CliError(f"{failure}; can the nodes reach each other's bus ports?")
+
+
+async def _wait_until_serving(cluster: Cluster, link: Client) -> None:
+    """Wait for the new node, which refuses commands and migrated keys for a while after it starts."""
+    with trio.move_on_after(SERVING_TIMEOUT):
+        await wait_until({link.address: link}, accepts_commands)
+        await wait_for_voters([cluster.connection(each.id) for each in cluster.view.nodes])

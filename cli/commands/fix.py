@@ -79,9 +79,7 @@ async def run_fix(
     """
     async with _open_for_repair(seed, credentials) as cluster:
         first_view = cluster.view
-        first_node = first_view.nodes[0]
-        await reset_seed.refuse_if_removed(first_node, cluster.connection(first_node.id))
-        await reset_seed.refuse_if_still_member(first_node, cluster.connection(first_node.id), printer)
+        await _refuse_reset_seed(cluster, printer)
         recovery = await _plan_recovery(cluster, printer) if with_unreachable else lost_nodes.Recovery()
         recovers = bool(recovery.sentences) and not dry_run
         if recovers:
@@ -130,6 +128,13 @@ async def run_fix(
         health = check_slots(cluster.view)
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts, outages))
     return 0 if health.sound and agreed and not (left or failures or outages) else 1
+
+
+async def _refuse_reset_seed(cluster: Cluster, printer: Printer) -> None:
+    seed = cluster.view.nodes[0]
+    link = cluster.connection(seed.id)
+    await reset_seed.refuse_if_removed(seed, link)
+    await reset_seed.refuse_if_still_member(seed, link, printer)
 
 
 @asynccontextmanager
