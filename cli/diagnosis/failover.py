@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding, LastResort
-from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, is_down
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, has_exited, is_down
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
@@ -51,6 +51,8 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
         f"No node reaches more than {max(reached.values())}",
         f"Down: {listing(down)}" if down else "",
     ]
+    if sum(not has_exited(poll, voter) for voter in down) >= quorum:
+        evidence.append("They may still serve beyond a partition, so ask there before you give them up")
     summary = f"The majority of the {noun} is lost, so no replica can take over."
     yield Finding(
         "majority-lost", summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort

@@ -13,7 +13,7 @@ from tests.sim.conditions.clusters import filled
 from tests.sim.durable.durable_shard import KEY
 from tests.sim.failover.unfit_primary import start
 from tests.sim.migration import move
-from tests.sim.nodes.cluster import tag_of
+from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 
 DESTRUCTIVE = re.compile(r"fix-with-unreachable|del-node|--force|FORGET|TAKEOVER")
@@ -234,3 +234,12 @@ def test_one_command_makes_nodes_with_shared_state_equal():
     command = re.search(r"Send (.*) to any node", finding["advice"])[1]
     cluster.ask(node, *command.split(), *CHANGES["eviction"][2:])
     assert_cured(cluster)
+
+
+def test_a_minority_warns_that_the_other_nodes_may_still_serve():
+    cluster = Cluster(0)
+    isolated, *others = cluster.nodes
+    cluster.network.cut([isolated.host], [node.host for node in others])
+    cluster.run(2000)
+    _, report = run_tool(cluster, "why cluster", published={isolated.address: isolated.address})
+    assert "beyond a partition" in str(report["findings"][0])
