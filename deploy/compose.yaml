@@ -37,10 +37,9 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 60s  # saving a large dataset takes time
-  healthcheck: {disable: true}  # each check starts a process, so the service "cluster" checks all nodes at once
 
 x-health: &health
-  interval: 5s
+  interval: 25s  # each check starts a process
   timeout: 10s
   start_period: 60s
   retries: 3
@@ -53,6 +52,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}0:6390"]
     volumes: ["data-0:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7000"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7000"]}
 
   node-1:
     <<: *node
@@ -60,6 +60,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}1:6390"]
     volumes: ["data-1:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7001"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7001"]}
 
   node-2:
     <<: *node
@@ -67,6 +68,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}2:6390"]
     volumes: ["data-2:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7002"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7002"]}
 
   node-3:
     <<: *node
@@ -74,6 +76,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}3:6390"]
     volumes: ["data-3:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7003"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7003"]}
 
   node-4:
     <<: *node
@@ -81,6 +84,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}4:6390"]
     volumes: ["data-4:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7004"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7004"]}
 
   node-5:
     <<: *node
@@ -88,6 +92,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}5:6390"]
     volumes: ["data-5:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7005"}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7005"]}
 
   # These two start empty, and `shoal add-node` joins them. For more nodes, copy one and its volume.
   node-6:
@@ -132,6 +137,7 @@ services:
       create: {condition: service_completed_successfully}
     healthcheck:
       <<: *health
+      interval: 5s
       test:
         [CMD, shoal-health, --cluster, "node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
 

@@ -30,7 +30,11 @@ x-node: &node
   # In durable mode, a node that restarts with less data cannot overwrite the others.
   restart: unless-stopped
   environment: {SHOAL_TARGET: "127.0.0.1:6379", XDG_STATE_HOME: /dev/shm}
-  healthcheck: {disable: true}  # each check starts a process, so the service "shard" checks all nodes at once
+  healthcheck:
+    test: [CMD, shoal-health, "127.0.0.1:6379"]
+    interval: 15s  # each check starts a process
+    timeout: 10s
+    start_period: 60s
 
 services:
   node-0:

@@ -65,11 +65,7 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
     assert service["ports"] == [f"{published}:{config.cluster_external_port}"]
     assert (config.cluster_announce_hostname, config.cluster_announce_client_port) == (name, port)
     assert service["environment"]["SHOAL_TARGET"] == f"127.0.0.1:{port}"
-    if name in EXTRA_NODES:
-        assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
-    else:
-        assert service["healthcheck"] == {"disable": True}
-        assert f"{name}:{port}" in services["cluster"]["healthcheck"]["test"]
+    assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
     assert service["volumes"] == [f"data-{port - 7000}:/data"]
 
 

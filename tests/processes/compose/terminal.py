@@ -12,7 +12,14 @@ from tests.cli.runs import Place
 from tests.cli.transcripts import blocks, commands, type_in
 from tests.processes.compose.engine import run
 
+WAIT_FOR_NODES = (
+    "for word; do case $$word in node-*) until shoal-health $$word; do sleep 3; done; esac; done;"
+    ' exec "$$0" "$$@"'
+)
+"""`shoal create` gives the nodes only a minute to start."""
+
 LONGER_TIMEOUTS = {
+    "[shoal-job, create": f"[sh, -c, '{WAIT_FOR_NODES}', shoal-job, create",
     "timeout: 3s": "timeout: 60s",
     "timeout: 10s": "timeout: 60s",
     "start_period: 60s": "start_period: 600s",

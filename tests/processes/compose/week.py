@@ -24,6 +24,8 @@ from tests.processes.nodes import HOST, ask
 RECOVERY_SECONDS = 15
 FIRST_NODES = [f"node-{number}" for number in range(6)]
 EXTRA_NODES = ["node-6", "node-7"]
+WAIT_UNTIL_HEALTHY = "while docker ps | grep -q unhealthy; do sleep 5; done"
+"""Docker marks a paused container as unhealthy until its next check, and `up --wait` would fail."""
 SAVED_SETTING = ["slowlog-max-len", "77"]
 
 
@@ -58,10 +60,10 @@ def is_replicated(nodes: Collection[str]) -> bool:
 def wait_for(condition: Callable[[Collection[str]], bool], nodes: Collection[str]) -> float:
     """Poll slowly, and return the time at which the condition was met."""
     deadline = time.monotonic() + DEADLINE_SECONDS
-    while (now := time.monotonic()) < deadline:
+    while time.monotonic() < deadline:
         try:
             if condition(nodes):
-                return now
+                return time.monotonic()
         except (OSError, hiredis.ReplyError):
             pass  # a node is starting
         time.sleep(POLL_SECONDS)
@@ -124,7 +126,7 @@ class Week:
         recovered_at = wait_for(is_serving, others)
         if victim != "node-0":  # redis-cli knows no other seed
             self._workload.check_recovery(recovered_at, self._limit)
-        self._type(f"shoal why {victim} || true", f"... ({victim}) ...")
+        self._type(f"shoal why {victim} || true", f"{HOST}:{port_of(victim)} ...")
         self._type("docker compose exec cluster shoal info || true", f"... {victim}: ... keys in ...")
         self._recover(self._random.choice((UP, f"docker compose start {victim}")))
 
@@ -135,16 +137,18 @@ class Week:
             self._type(f"docker compose pause {node}")
         time.sleep(self._random.choice((2, 10)))
         with self._workload.crash():
-            self._type(f"docker compose unpause {node}")
+            self._unpause(node)
             wait_for(is_serving, self._nodes)
         self._recover()
+        self._type(WAIT_UNTIL_HEALTHY)
 
     def pause_all(self) -> None:
         """A laptop sleeps."""
-        self._type("docker compose pause")
+        self._type(f"docker compose pause cluster {' '.join(self._nodes)}")
         time.sleep(self._random.choice((2, 10)))
-        self._type("docker compose unpause")
+        self._unpause("cluster", *self._nodes)
         self._recover()
+        self._type(WAIT_UNTIL_HEALTHY)
 
     def delete_volume(self) -> None:
         victim, *others = self._shuffled()
@@ -184,6 +188,11 @@ class Week:
         if self._random.random() < 0.5:
             self._type("docker volume rm shoal_data-6 shoal_data-7")
         self._type("rm .env")
+
+    def _unpause(self, *services: str) -> None:
+        """Podman 4.3 does not list paused containers, so `docker compose unpause` would do nothing."""
+        containers = " ".join(f"shoal-{service}-1" for service in services)
+        self._type(f"docker unpause {containers}")
 
     def _shuffled(self) -> list[str]:
         return self._random.sample(self._nodes, len(self._nodes))

@@ -41,8 +41,19 @@ Write = Callable[[str], str]
 
 @contextmanager
 def redis_py(host: str) -> Iterator[Write]:
-    with redis.RedisCluster(host, SEED_PORT) as client:
+    with _connect_redis_py(host) as client:
         yield lambda key: "OK" if client.set(key, key) else "not set"
+
+
+def _connect_redis_py(host: str) -> redis.RedisCluster:
+    """Connect, and try again if a busy machine exceeds the default timeout."""
+    for _ in attempts():
+        try:
+            return redis.RedisCluster(host, SEED_PORT)
+        except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
+            if not is_timeout(str(error)):
+                raise
+    raise AssertionError("redis-py does not connect")
 
 
 @contextmanager
