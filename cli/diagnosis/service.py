@@ -65,16 +65,27 @@ def _needs_restarting_replica(primary: LiveNode, states: InfoByNode, restarting:
     return bool(replicas & restarting) and len(stable) < needed_replicas(states.get(primary.id, {}))
 
 
+def _has_owner_just_restarted(poll: ClusterPoll) -> bool:
+    uptimes = (
+        report.fields.get("uptime_in_seconds", "") for member, report in poll.live.items() if member.slots
+    )
+    return any(uptime.isdecimal() and int(uptime) <= GRACE_SECONDS for uptime in uptimes)
+
+
 async def wait_for_service(cluster: Cluster, seconds: float) -> InfoByNode:
     """Reload the cluster until it has no outage, or the time is up. Return the last states.
 
     The end of an outage must show in two polls in a row. A restarted primary may exit at its first write.
+    So a recent start counts as an outage that has ended before the first poll.
     """
     deadline = trio.current_time() + seconds
-    had_outage = False
+    had_outage: bool | None = None
     while True:
         states = await cluster.read_despite_exits(lambda: read_states(cluster))
-        has_outage = bool(find_outages(poll_from_view(cluster.view, states)))
+        poll = poll_from_view(cluster.view, states)
+        has_outage = bool(find_outages(poll))
+        if had_outage is None:
+            had_outage = _has_owner_just_restarted(poll)
         is_stable = not (has_outage or had_outage)
         if is_stable or (has_outage and trio.current_time() >= deadline):
             return states

@@ -205,3 +205,14 @@ def test_a_forced_fix_gives_no_slots_to_a_durable_primary_without_a_replica():
     assert run_tool(cluster, "fix", *FORCE)[0] == 0
     assert not spare.view.myself.slot_count
     assert cluster.ask(cluster.owner_of(0), "SET", FIRST_KEY, "new") == "OK"
+
+
+def test_check_looks_twice_at_a_primary_that_has_just_restarted():
+    cluster = Cluster(0, (0, 0, 0), appendonly=True)
+    primary, seed, _ = cluster.nodes
+    cluster.run(5000)
+    primary.kill()
+    primary.start()
+    cluster.run_until(lambda: primary.view.state_ok, "the primary serves")
+    cluster.scheduler.after(150, primary.kill)
+    assert run_tool(cluster, "check", first=seed)[0] == 1
