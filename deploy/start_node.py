@@ -159,6 +159,8 @@ def carry_data_over(old: Storage | None, new: Storage, *, is_durable: bool) -> N
             adopt_snapshot(new)
     elif not is_durable and is_snapshot_from_later_run(new, is_first_start=old is None):
         adopt_snapshot(new)
+    elif is_unknown_to_aof(new, read_header(new.snapshot).get(b"repl-id")):
+        set_aside(new.snapshot)  # it may be the newer one, in a volume that was copied without its times
 
 
 def check_aof_is_dispensable(old: Storage) -> None:
@@ -185,8 +187,7 @@ def is_snapshot_from_later_run(storage: Storage, *, is_first_start: bool) -> boo
     nothing: it is that of a copy, or of the end of a save that lacks the writes made meanwhile.
     And an AOF that has the snapshot's replication ID was on in that run.
     """
-    files = [path for path in (single_file_aof(storage), *storage.aof_folder.glob("*")) if path.is_file()]
-    last_write = max(path.stat().st_mtime for path in files)
+    last_write = max(path.stat().st_mtime for path in aof_files(storage))
     if storage.snapshot.stat().st_mtime <= last_write:
         return False
     header = read_header(storage.snapshot)
@@ -194,12 +195,21 @@ def is_snapshot_from_later_run(storage: Storage, *, is_first_start: bool) -> boo
         return False
     if b"repl-id" not in header:  # the node had no replica
         return is_first_start or not storage.manifest.exists()
-    return not any(contains(path, header[b"repl-id"]) for path in files)
+    return is_unknown_to_aof(storage, header[b"repl-id"])
+
+
+def is_unknown_to_aof(storage: Storage, replid: bytes | None) -> bool:
+    """Whether a snapshot has a replication ID that no file of the AOF mentions."""
+    return replid is not None and not any(contains(path, replid) for path in aof_files(storage))
+
+
+def aof_files(storage: Storage) -> list[Path]:
+    return [path for path in (single_file_aof(storage), *storage.aof_folder.glob("*")) if path.is_file()]
 
 
 def read_header(snapshot: Path) -> dict[bytes, bytes]:
     """Return the auxiliary fields at the start of a snapshot, as far as they are readable."""
-    # These imports are slow, and many starts do not need them.
+    # These imports are slow, and a node without a snapshot does not need them.
     from shoal.node.persistence.errors import RdbError
     from shoal.node.persistence.rdb_reader import Auxiliary, RdbReader
 
@@ -240,7 +250,7 @@ def adopt_snapshot(storage: Storage) -> None:
 def set_aside(path: Path) -> None:
     if path.exists():
         unused = path.rename(f"{path}{UNUSED_AOF_SUFFIX}{time.time_ns()}")
-        print(f"{path} is older than the node's other data. It is kept as {unused}.", flush=True)
+        print(f"{path} seems older than the node's other data. It is kept as {unused}.", flush=True)
 
 
 def save(file: Path, content: BinaryIO) -> None:

@@ -165,10 +165,12 @@ def test_the_aof_of_an_abandoned_upgrade_is_a_copy_that_a_later_snapshot_replace
     assert aof.read_bytes() == second
 
 
-def test_a_snapshot_is_kept_if_an_aof_that_was_turned_off_looks_newer(tmp_path):
+@pytest.mark.parametrize("is_marked", [True, False])
+def test_a_snapshot_is_kept_if_an_aof_that_was_turned_off_looks_newer(tmp_path, is_marked):
     snapshot = write_snapshot(tmp_path, 50, 50)
     write_aof(tmp_path, 100)
-    (tmp_path / "appendonlydir/appendonly.aof.off").touch()
+    if is_marked:
+        (tmp_path / "appendonlydir/appendonly.aof.off").touch()
     prepare(tmp_path, list(AOF))
     assert [path.read_bytes() for path in tmp_path.glob("dump.rdb.unused-*")] == [snapshot]
 
