@@ -5,7 +5,7 @@ An unresponsive node leaves an operation half done. After the faults, the operat
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from itertools import pairwise
 from random import Random
@@ -303,7 +303,7 @@ class Operator:
 
     # --- afterwards --------------------------------------------------------------------------------
 
-    def supply(self) -> None:
+    def supply(self, stopped_shards: Collection[list[Node]] = ()) -> None:
         """Only a cluster with a layout gets more machines."""
 
     def tidy_up(self) -> None:

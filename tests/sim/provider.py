@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -71,15 +72,21 @@ class Provider(Operator):
     def sometimes_fix(self) -> None:
         pass
 
-    def supply(self) -> None:
-        """End all pauses, and start enough nodes. A shard needs its replicas until it is drained."""
+    def supply(self, stopped_shards: Collection[list[Node]] = ()) -> None:
+        """End all pauses, and start enough nodes. A shard needs its replicas until it is drained.
+
+        `stopped_shards` has the working nodes of each shard that cannot serve. Such a shard releases no
+        surplus replica, because any of them may have the last copy of a write.
+        """
         needed = 0
         for node in self._responsive():
             if node.server.config.cluster_layout_paused:
                 self.scripts.send(node, "CONFIG", "SET", "cluster-layout-paused", "no")
             if len(node.view.nodes) > 1:
                 layout = layout_of(node)
-                needed = max(needed, max(layout.shards, node.view.size) * (1 + layout.replicas))
+                shard_size = 1 + layout.replicas
+                held_back = sum(max(0, len(nodes) - shard_size) for nodes in stopped_shards)
+                needed = max(needed, max(layout.shards, node.view.size) * shard_size + held_back)
         self._provide(needed)
 
     def _trim_outdated_slots(self) -> None:

@@ -228,7 +228,7 @@ class Availability:
         world.run(NOTICE_TIMEOUTS * timeout_ms)
         while True:
             self._copies.review()
-            world.operator.supply()
+            world.operator.supply(self._stopped_shards())
             owners = self._able_owners()
             judged |= owners.keys()
             problems = {shard: text for shard in owners if (text := self._problem(shard, owners[shard]))}
@@ -275,17 +275,31 @@ class Availability:
 
     # --- whether it can ----------------------------------------------------------------------------
 
-    def _able_owners(self) -> dict[int, Node]:
-        """By lineage, the latest primary of each shard that can serve safely. That node may be lost."""
+    def _owners(self) -> tuple[dict[int, Node], int]:
+        """Return the latest primary of each shard by lineage, and all their slots. The nodes may be lost."""
         world, owners, covered = self._world, {}, 0
         for node in sorted(world.nodes, key=self._rank_of_claim, reverse=True):
             if node.view.myself.slot_bits & ~covered and world.lineages.of(node) not in owners:
                 owners[world.lineages.of(node)] = node
                 covered |= node.view.myself.slot_bits
-        has_data = self._has_quorums if world.options.durable_replicas else self._has_data
-        able = {shard: node for shard, node in owners.items() if self._has_votes(node) and has_data(node)}
+        return owners, covered
+
+    def _can_serve(self, owner: Node) -> bool:
+        has_data = self._has_quorums if self._world.options.durable_replicas else self._has_data
+        return self._has_votes(owner) and has_data(owner)
+
+    def _able_owners(self) -> dict[int, Node]:
+        """Return the latest primary of each shard that can serve safely, by lineage."""
+        owners, covered = self._owners()
+        able = {shard: node for shard, node in owners.items() if self._can_serve(node)}
         is_whole = able == owners and covered == ALL_SLOTS
-        return able if is_whole or not world.options.directives["cluster_require_full_coverage"] else {}
+        return able if is_whole or not self._world.options.directives["cluster_require_full_coverage"] else {}
+
+    def _stopped_shards(self) -> list[list[Node]]:
+        """Return the working nodes of each shard that cannot serve safely."""
+        owners, _ = self._owners()
+        stopped = [owner for owner in owners.values() if not self._can_serve(owner)]
+        return [list(filter(self._works, self._nodes_of(owner))) for owner in stopped]
 
     def _rank_of_claim(self, node: Node) -> tuple[bool, int]:
         """A node may have won an election and died before any working node heard of that."""

@@ -119,6 +119,31 @@ def test_a_replaced_node_that_returns_is_an_extra_replica_until_another_shard_ne
     writers.check(is_durable=False)
 
 
+def test_a_stopped_shard_keeps_its_surplus_replica_so_another_shard_needs_a_spare():
+    directives = {"cluster_durable_replicas": 1, "cluster_require_full_coverage": False}
+    fleet = Fleet(0, 9, Layout(3, 2), appendonly=True, **directives).settle()
+    fleet.set_layout(Layout(3, 1))
+    stopped, primary = fleet.settle().owner_of(0), fleet.owner_of(16383)
+    replica_ids = {replica.id for replica in stopped.view.myself.replicas}
+    held = [node for node in fleet.alive if node.id in replica_ids]
+    for node in held:
+        fleet.ask(node, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    for node in fleet.alive:
+        may_move = "yes" if node in held else "no"
+        fleet.ask(node, "CONFIG", "SET", "cluster-allow-replica-migration", may_move)
+    stopped.kill()
+    fleet.run(LONG_MS)
+    for _ in range(2):
+        replica_of(fleet, primary).kill()
+        fleet.run(2 * LONG_MS)  # a voter is replaced in that time
+    assert [node.view.myself.shard_primary.id for node in held] == [stopped.id] * 2
+    write = ("SET", tag_of(16383), "value")
+    with pytest.raises(hiredis.ReplyError, match=r"CLUSTERDOWN|NOREPLICAS"):
+        fleet.ask(primary, *write)
+    fleet.add()
+    fleet.run_until(lambda: fleet.ask_all(primary, [write]) == ["OK"], "the shard serves")
+
+
 def test_a_lost_shard_keeps_its_slots_and_its_nodes():
     fleet = three_shards(2)
     primary = fleet.owner_of(0)
