@@ -32,6 +32,8 @@ class SlotGuard:
         self._marks_before = {
             (node.id, slot): peer for node in view.primaries for slot, peer in node.entry.migrating
         }
+        self._primaries_before = {node.id: _primary_ids(node.view) for node in view.primaries}
+        """The primaries that each source knew when we planned."""
         self._nx_by_node: dict[str, bool] = {}
         self._transactions = SlotTransactions()
         self.taken: set[int] = set()
@@ -100,7 +102,9 @@ class SlotGuard:
     ) -> list[int]:
         """Select our slots. An opened slot must have our mark; an unopened one may have none or its old one.
 
-        If the target is failed over, Shoal and Valkey point our marks to its successor.
+        If the target is failed over, Shoal and Valkey point our marks to its successor. They do so when they
+        hear of the promotion, and list the target as a primary until it steps down itself. So a mark that
+        names a new primary is no sign of another tool. It makes us plan again.
         """
         source = next(entry for entry in view if entry.is_myself)
         if not source.is_primary:
@@ -114,14 +118,21 @@ class SlotGuard:
             return bool(owned >> slot & 1) and marks.get(slot) in allowed
 
         ours = [slot for slot in slots if is_ours(slot)]
+        lost = set(slots).difference(ours)
         target = next((entry for entry in view if entry.id == route.target_id), None)
-        has_lost_slots = len(ours) < len(slots)
         has_lost_target = target is None or not target.is_primary or "fail" in target.flags
-        if has_lost_slots and has_lost_target:
+        if lost and has_lost_target:
             raise UnavailableError(f"{route.target.address} is not a primary any more, or does not answer")
-        self.taken.update(set(slots).difference(ours))
-        self.other_tool_active |= bool(source.importing) or has_lost_slots
+        promoted = _primary_ids(view) - self._primaries_before[route.source_id]
+        if any(marks.get(slot) in promoted for slot in lost):
+            raise UnavailableError(f"the primaries have changed during the move to {route.target.address}")
+        self.taken.update(lost)
+        self.other_tool_active |= bool(source.importing or lost)
         return ours
+
+
+def _primary_ids(view: Sequence[NodeEntry]) -> set[str]:
+    return {entry.id for entry in view if entry.is_primary}
 
 
 def _undo(before: Sequence[NodeEntry], slots: set[int]) -> list[Command]:

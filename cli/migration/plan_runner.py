@@ -221,13 +221,23 @@ def _current_primary(target: str, before: Topology, now: Topology, owners: Mappi
     """Return the ID of a move's target, or of the node that has replaced it. Empty if that is unclear."""
     primaries = {node.id for node in now.primaries}
     if target in primaries:
-        return target
+        # It may not have heard of its successor yet.
+        if now.find(target).entry.slot_bits & now.contested_bits:
+            return ""
+        return _marked_successor(target, before, now) or target
     former_slots = [slot for node in before.nodes if node.id == target for slot in node.slots]
     if former_slots:
         successors = {owners.get(slot, "") for slot in former_slots}
     else:
         successors = primaries & {node.id for node in before.replicas_of(target)}
     return successors.pop() if len(successors) == 1 else ""
+
+
+def _marked_successor(target: str, before: Topology, now: Topology) -> str:
+    """Return the promoted replica of a target to which a source has pointed its marks, if there is one."""
+    replicas = {entry.id for node in before.nodes for entry in node.view if entry.primary_id == target}
+    marked = {peer for node in now.primaries for _, peer in node.entry.migrating}
+    return next((node.id for node in now.primaries if node.id in replicas & marked), "")
 
 
 def _report_taken(view: Topology, slots: Collection[int], printer: Printer) -> None:

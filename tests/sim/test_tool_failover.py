@@ -8,6 +8,7 @@ from shoal.cli.errors import CliError
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool
 
 KEY = tag_of(0)
@@ -69,3 +70,30 @@ def test_refusals_and_a_dry_run_change_nothing():
         with pytest.raises(CliError, match=reason):
             run_tool(cluster, "failover", node.id)
     assert cluster.owner_of(0) is primary
+
+
+@pytest.mark.parametrize("slot_counts", [(8000, 8000, 384), (8000, 8384, 0)], ids=["old shard", "new shard"])
+@pytest.mark.parametrize("silent", ["source", "target"])
+def test_a_reshard_follows_a_failover_of_its_target_before_all_have_heard_of_it(silent, slot_counts):
+    """The source's marks name the successor at once, while the former target is still listed as a primary."""
+    cluster = Cluster(0, (0, 0, 1), slot_counts, cluster_node_timeout=15_000)
+    source, other, target, successor = cluster.nodes
+    cluster.ask(source, "SET", KEY, "kept")
+    promotions = []
+
+    def promote_once_the_key_has_moved(sent: bytes) -> bool:
+        if b"\nMIGRATE\r" in sent and not promotions:
+            promotions.append(successor)
+            cluster.run_until(lambda: not cluster.ask(source, "DBSIZE"), "the key has moved")
+            cluster.run(100)
+            peers = [source] if silent == "source" else [source, other, successor]
+            cut = cluster.network.cut([target.host], [peer.host for peer in peers], BUS_PORT)
+            cluster.ask(successor, "CLUSTER", "FAILOVER", "TAKEOVER")
+            cluster.run_until(lambda: source.view.migrating[0].id == successor.id, "the mark follows")
+            cluster.scheduler.after(2000, lambda: cluster.network.heal(cut))
+        return False
+
+    move = ("--to", target.id, "--ranges", 0, "--key-by-key", "--yes")
+    status, report = run_tool(cluster, "reshard", *move, kill_after=promote_once_the_key_has_moved)
+    assert (status, report["taken_by_others"]) == (0, [])
+    assert cluster.ask(successor, "GET", KEY) == "kept"

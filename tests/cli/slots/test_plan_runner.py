@@ -6,6 +6,7 @@ import contextlib
 import io
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 
 import pytest
 import trio
@@ -276,10 +277,12 @@ def test_marks_that_follow_a_failover_are_not_blamed_on_another_tool(flags: str,
         f"{B} h:2@3 {flags} - 0 0 2 connected",
         f"{C} h:3@4 master - 0 0 3 connected 10-19",
     )
+    seen = tuple(parse_cluster_nodes("\n".join(lines)))
+    planned = Topology(Address("h", 1), (LiveNode(replace(seen[0], migrating=()), Address("h", 1), 0, seen),))
 
     async def filter_ours(address: str) -> SlotGuard:
         host, _, port = address.rpartition(":")
-        guard = SlotGuard(view(a="0-9", b="10-19"))
+        guard = SlotGuard(planned)
         async with connected(Address(host, int(port)), Credentials()) as source:
             assert (
                 await guard.filter_ours(Route(A, B, source, source, source.address), [7], opened=True) == []
