@@ -1,6 +1,7 @@
 # A cluster of six nodes: three primaries and a replica of each. The guide is docs/guides/compose.md.
 #
 #     docker compose -f deploy/compose.yaml up --build --detach --wait
+#     docker compose -f deploy/compose.yaml logs create       says why, if that fails
 #
 # Clients on this machine connect to 127.0.0.1:7000, and clients in containers to node-0:7000.
 # Optional settings, in .env beside this file:
@@ -39,10 +40,10 @@ x-node: &node
   stop_grace_period: 60s  # saving a large dataset takes time
 
 x-health: &health
-  interval: 25s  # each check starts a process
-  timeout: 10s
+  interval: 1s  # once a check has passed, its option --every sets the pace
+  timeout: 60s
   start_period: 60s
-  retries: 3
+  retries: 2
 
 services:
   node-0:
@@ -52,7 +53,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}0:6390"]
     volumes: ["data-0:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7000"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7000"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7000"]}
 
   node-1:
     <<: *node
@@ -60,7 +61,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}1:6390"]
     volumes: ["data-1:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7001"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7001"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7001"]}
 
   node-2:
     <<: *node
@@ -68,7 +69,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}2:6390"]
     volumes: ["data-2:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7002"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7002"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7002"]}
 
   node-3:
     <<: *node
@@ -76,7 +77,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}3:6390"]
     volumes: ["data-3:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7003"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7003"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7003"]}
 
   node-4:
     <<: *node
@@ -84,7 +85,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}4:6390"]
     volumes: ["data-4:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7004"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7004"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7004"]}
 
   node-5:
     <<: *node
@@ -92,7 +93,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}5:6390"]
     volumes: ["data-5:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7005"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7005"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7005"]}
 
   # These two start empty, and `shoal add-node` joins them. For more nodes, copy one and its volume.
   node-6:
@@ -102,7 +103,7 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}6:6390"]
     volumes: ["data-6:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7006"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7006"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7006"]}
 
   node-7:
     <<: *node
@@ -111,18 +112,17 @@ services:
     ports: ["${SHOAL_HOST:-127.0.0.1}:${SHOAL_PORT_PREFIX:-700}7:6390"]
     volumes: ["data-7:/data"]
     environment: {<<: *tool, SHOAL_TARGET: "127.0.0.1:7007"}
-    healthcheck: {<<: *health, test: [CMD, shoal-health, "127.0.0.1:7007"]}
+    healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:7007"]}
 
   # Runs at every start. Creates the cluster, or reconnects its nodes, also one whose volume was deleted.
   create:
     <<: *image
-    entrypoint: [shoal-job, create, --if-needed, "--yes", --replicas, "1"]
+    entrypoint: [shoal, create, --if-needed, "--yes", --replicas, "1"]
     command: ["node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
     environment: *tool
     depends_on: [node-0, node-1, node-2, node-3, node-4, node-5]
-    post_start: [{command: [shoal-job, --wait]}]  # shows its errors in the terminal
     healthcheck: {disable: true}
-    tmpfs: [/data, /tmp]
+    tmpfs: [/data]
     stop_signal: SIGKILL
 
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
@@ -137,9 +137,8 @@ services:
       create: {condition: service_completed_successfully}
     healthcheck:
       <<: *health
-      interval: 5s
-      test:
-        [CMD, shoal-health, --cluster, "node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
+      test: [CMD, shoal-health, --every, "10", --cluster,
+             "node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
 
   # With `--profile monitoring`: Prometheus on 127.0.0.1:9090 and a dashboard on 127.0.0.1:3000.
   prometheus:

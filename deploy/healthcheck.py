@@ -4,9 +4,10 @@
     shoal-health [HOST:PORT]                 0 if the node replies (default: the container's own nodes)
     shoal-health --cluster HOST:PORT...      0 if the cluster serves, and its running replicas can take over
     shoal-health --ready HOST:METRICS-PORT   0 if the node's /ready probe succeeds
+    shoal-health --every SECONDS ...         any of these, but at this pace once it has passed
 
-It runs every few seconds in every container, so it uses only the standard library and skips `site`. The
-password comes from REDISCLI_AUTH. A node that asks for a password counts as alive.
+It runs often and in every container, so it uses only the standard library and skips `site`. The password
+comes from REDISCLI_AUTH. A node that asks for a password counts as alive.
 """
 
 from __future__ import annotations
@@ -14,13 +15,47 @@ from __future__ import annotations
 import os
 import socket
 import sys
+import time
+from contextlib import suppress
 
 DEFAULT_ADDRESS = "127.0.0.1:6379"
 TIMEOUT_SECONDS = 2.0
 LARGEST_REPLY = 1 << 20
+PASSED_MARKER = "/dev/shm/shoal-health-passed"
+"""Exists between a paced check that has passed and the next one. A container starts without it."""
+RETRY_SECONDS = 5.0
+RETRY_PAUSE_SECONDS = 0.25
 
 
 def main(arguments: list[str]) -> int:
+    if arguments[:1] == ["--every"]:
+        return check_paced(float(arguments[1]), arguments[2:])
+    return check(arguments)
+
+
+def check_paced(seconds: float, arguments: list[str]) -> int:
+    """Run a check that is rare while it passes, and frequent otherwise.
+
+    The engine needs more CPU time to start a check than the check itself does, so a short interval is costly.
+    With a long one, `up --wait` is slow, and fails for a container that is still marked unhealthy after an
+    outage. `start_interval` solves only a part of that, and engines before Docker 25 refuse it.
+    So the interval is short, and a check that follows a successful one sleeps first. A failing check retries
+    for a few seconds, so that the engine learns of a recovery at once.
+    """
+    with suppress(OSError):
+        os.remove(PASSED_MARKER)
+        time.sleep(seconds)
+    deadline = time.monotonic() + RETRY_SECONDS
+    while check(arguments) != 0:
+        if time.monotonic() >= deadline:
+            return 1
+        time.sleep(RETRY_PAUSE_SECONDS)
+    with suppress(OSError), open(PASSED_MARKER, "w"):
+        pass
+    return 0
+
+
+def check(arguments: list[str]) -> int:
     if arguments[:1] == ["--cluster"]:
         return 0 if is_ready(arguments[1:]) else 1
     if arguments[:1] == ["--ready"]:

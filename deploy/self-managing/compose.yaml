@@ -29,9 +29,9 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck:
-    test: [CMD, shoal-health, --ready, "127.0.0.1:9121"]
-    interval: 12s  # each check starts a process in each container
-    timeout: 10s
+    test: [CMD, shoal-health, --every, "20", --ready, "127.0.0.1:9121"]
+    interval: 1s  # once a check has passed, its option --every sets the pace
+    timeout: 60s
     start_period: 60s
 
 services:

@@ -1,6 +1,7 @@
 # A single shard in durable mode: a primary and two replicas, each of which answers as a Sentinel.
 #
 #     docker compose -f deploy/single-shard/compose.yaml up --detach --wait
+#     docker compose -f deploy/single-shard/compose.yaml logs create      says why, if that fails
 #
 # Applications in this network use node-0, node-1 and node-2 as the Sentinels of `mymaster`, on port 26379 or 6379.
 # Clients without Sentinel support connect to port 6380 of any node.
@@ -12,6 +13,12 @@ name: shoal-single-shard
 x-image: &image
   image: shoal
   pull_policy: never
+
+x-health: &health
+  interval: 1s  # once a check has passed, its option --every sets the pace
+  timeout: 60s
+  start_period: 60s
+  retries: 2
 
 x-node: &node
   <<: *image
@@ -30,11 +37,7 @@ x-node: &node
   # In durable mode, a node that restarts with less data cannot overwrite the others.
   restart: unless-stopped
   environment: {SHOAL_TARGET: "127.0.0.1:6379", XDG_STATE_HOME: /dev/shm}
-  healthcheck:
-    test: [CMD, shoal-health, "127.0.0.1:6379"]
-    interval: 15s  # each check starts a process
-    timeout: 10s
-    start_period: 60s
+  healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:6379"]}
 
 services:
   node-0:
@@ -56,12 +59,11 @@ services:
   # Runs at every start. Creates the shard, or waits until it serves again.
   create:
     <<: *image
-    entrypoint: [shoal-job, create, --single-shard, --if-needed, "--yes"]
+    entrypoint: [shoal, create, --single-shard, --if-needed, "--yes"]
     command: ["node-0:6379", "node-1:6379", "node-2:6379"]
     depends_on: [node-0, node-1, node-2]
-    post_start: [{command: [shoal-job, --wait]}]  # shows its errors in the terminal
     healthcheck: {disable: true}
-    tmpfs: [/data, /tmp]
+    tmpfs: [/data]
     stop_signal: SIGKILL
 
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
@@ -75,10 +77,8 @@ services:
     depends_on:
       create: {condition: service_completed_successfully}
     healthcheck:
-      test: [CMD, shoal-health, --cluster, "node-0:6379", "node-1:6379", "node-2:6379"]
-      interval: 5s
-      timeout: 10s
-      start_period: 60s
+      <<: *health
+      test: [CMD, shoal-health, --every, "10", --cluster, "node-0:6379", "node-1:6379", "node-2:6379"]
 
 volumes:
   data-0:

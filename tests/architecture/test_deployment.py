@@ -12,6 +12,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -65,7 +66,7 @@ def test_a_node_is_published_and_checked_at_the_port_it_listens_on(
     assert service["ports"] == [f"{published}:{config.cluster_external_port}"]
     assert (config.cluster_announce_hostname, config.cluster_announce_client_port) == (name, port)
     assert service["environment"]["SHOAL_TARGET"] == f"127.0.0.1:{port}"
-    assert service["healthcheck"]["test"] == ["CMD", "shoal-health", f"127.0.0.1:{port}"]
+    assert service["healthcheck"]["test"] == ["CMD", "shoal-health", "--every", "20", f"127.0.0.1:{port}"]
     assert service["volumes"] == [f"data-{port - 7000}:/data"]
 
 
@@ -93,21 +94,26 @@ def test_no_variable_has_an_empty_default(name: str) -> None:
     assert "-}" not in (DEPLOY / name).read_text()
 
 
+@pytest.mark.parametrize("name", ["compose.yaml", "self-managing/compose.yaml", "single-shard/compose.yaml"])
+def test_no_file_needs_a_recent_compose_or_engine(name: str) -> None:
+    """Compose before 2.30 refuses a file with hooks, and Docker before 25 refuses `start_interval`."""
+    assert re.findall(r"post_start|pre_stop|start_interval", (DEPLOY / name).read_text()) == []
+
+
 def test_the_cluster_is_made_of_all_nodes_once_they_have_started(services: dict[str, Any]) -> None:
     create = services["create"]
-    assert create["entrypoint"][0] == "shoal-job"
+    assert create["entrypoint"][0] == "shoal"
     options = build_parser().parse_args([*create["entrypoint"][1:], *create["command"]])
     assert list(map(str, options.addresses)) == ADDRESSES
     assert (options.yes, options.if_needed, options.replicas) == (True, True, 1)
     assert create["depends_on"] == list(NODES)
-    assert create["post_start"] == [{"command": ["shoal-job", "--wait"]}]
     assert "restart" not in create
 
 
 def test_the_last_service_to_start_is_healthy_when_the_cluster_serves(services: dict[str, Any]) -> None:
     last = services["cluster"]
     assert last["depends_on"] == {"create": {"condition": "service_completed_successfully"}}
-    assert last["healthcheck"]["test"] == ["CMD", "shoal-health", "--cluster", *ADDRESSES]
+    assert last["healthcheck"]["test"] == ["CMD", "shoal-health", "--every", "10", "--cluster", *ADDRESSES]
 
 
 def test_one_service_builds_the_image_and_none_pulls_it(services: dict[str, Any]) -> None:
@@ -262,6 +268,24 @@ def test_the_health_check_finds_the_nodes_of_its_container(
         (tmp_path / str(pid) / "cmdline").write_text(title)
     own_addresses = runpy.run_path(str(DEPLOY / "healthcheck.py"))["own_addresses"]
     assert own_addresses(str(tmp_path)) == [f"127.0.0.1:{port}" for port in ports]
+
+
+def test_a_paced_check_sleeps_only_after_a_success_and_retries_a_failure(
+    health_check: HealthCheck, tmp_path: Path
+) -> None:
+    sleeps: list[float] = []
+    statuses = [1, 0, 0]
+    health_check.__globals__.update(
+        PASSED_MARKER=tmp_path / "passed",
+        time=SimpleNamespace(sleep=sleeps.append, monotonic=lambda: sum(sleeps)),
+        check=lambda _: statuses.pop(0) if statuses else 1,
+    )
+
+    def run() -> tuple[int, float]:
+        sleeps.clear()
+        return health_check(["--every", "20"]), sum(sleeps)
+
+    assert [run() for _ in range(4)] == [(0, 0.25), (0, 20), (1, 25), (1, 5)]
 
 
 def test_an_unreachable_node_is_not_healthy(health_check: HealthCheck) -> None:

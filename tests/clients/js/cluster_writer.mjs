@@ -8,7 +8,10 @@ const ignore = () => {}; // without a listener, a lost connection would end the 
 async function connect() {
   if (library === "ioredis") {
     const { Cluster } = await import("ioredis");
-    return new Cluster([{ host, port: Number(port) }]).on("error", ignore);
+    // The one option, as in docs/guides/compose.md: ioredis 6.0 stops reconnecting for good if an old
+    // connection ends while it looks up its seed's name.
+    const dnsLookup = (name, callback) => callback(null, name);
+    return new Cluster([{ host, port: Number(port) }], { dnsLookup }).on("error", ignore);
   }
   const { createCluster } = await import("redis");
   return createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }] }).on("error", ignore).connect();

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -24,8 +24,9 @@ ISOLATED = ("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "
 API_SOCKET = "/run/engine.sock"
 CONTAINER_SUBNETS = "10.88.0.0/15"
 PROXY_GROUP = 4242
+NAME_SERVER = "192.0.2.53"
 PODMAN_API = "/v4.0.0/libpod"
-HEALTH_INTERVAL_SECONDS = 5
+DISCOVERY_SECONDS = 2
 
 ENGINE_SETTINGS = """
 [containers]
@@ -52,7 +53,6 @@ DOCKER_SETTINGS = {
     "default-address-pools": [{"base": CONTAINER_SUBNETS, "size": 24}],
     "default-ulimits": {"nofile": {"Name": "nofile", "Soft": 4096, "Hard": 4096}},
     "deprecated-key-path": "/run/docker-key.json",
-    "dns": ["127.0.0.1"],  # so the name of a stopped container is not looked up elsewhere
 }
 
 
@@ -67,6 +67,7 @@ def enter_namespaces(folder: Path) -> None:
     """Set up the new namespaces, and point this process's environment at an engine in `folder`."""
     _configure(folder)
     _prepare_namespaces()
+    _start_name_server(folder)
 
 
 @contextmanager
@@ -126,6 +127,29 @@ def _prepare_namespaces() -> None:
     run("iptables", "-A", "OUTPUT", *direct.split(), *of_clients.split(), "-j", "DROP")
 
 
+def _start_name_server(folder: Path) -> None:
+    """Give the namespaces a DNS server that knows no name, like that of a user's network.
+
+    Both engines forward the name of a stopped container to it. Without an answer, each lookup would take up
+    to 20 seconds.
+    """
+    run("ip", "address", "add", NAME_SERVER, "dev", "lo")
+    settings = folder / "resolv.conf"
+    settings.write_text(f"nameserver {NAME_SERVER}\n")
+    run("mount", "--bind", settings, "/etc/resolv.conf")
+    server = socket.socket(type=socket.SOCK_DGRAM)
+    server.bind((NAME_SERVER, 53))
+    threading.Thread(target=_deny_all_names, args=(server,), daemon=True).start()
+
+
+def _deny_all_names(server: socket.socket) -> None:
+    nxdomain_flags = b"\x81\x83"
+    while True:
+        query, client = server.recvfrom(4096)
+        with suppress(OSError):  # the container has stopped
+            server.sendto(query[:2] + nxdomain_flags + query[4:], client)
+
+
 def _configure(folder: Path) -> None:
     (folder / "containers.conf").write_text(ENGINE_SETTINGS)
     (folder / "storage.conf").write_text(STORAGE_SETTINGS.format(folder=folder))
@@ -142,21 +166,27 @@ def _configure(folder: Path) -> None:
 
 
 def _run_health_checks(has_ended: threading.Event) -> None:
-    """Run each container's health check until it has passed. Podman schedules them only under systemd."""
-    passed = set()
-    while not has_ended.wait(HEALTH_INTERVAL_SECONDS):
-        containers = _get(f"{PODMAN_API}/containers/json")
-        for container in containers or ():
+    """Schedule the health checks of each container that starts. Podman does that only under systemd."""
+    seen = set()
+    while not has_ended.wait(DISCOVERY_SECONDS):
+        for container in _get(f"{PODMAN_API}/containers/json") or ():
             start = container["Id"], container["Pid"]
-            if start not in passed and container["State"] == "running":
-                result = _get(f"{PODMAN_API}/containers/{container['Id']}/healthcheck")
-                if (result and result["Status"] == "healthy") or _has_no_check(container["Id"]):
-                    passed.add(start)
+            if start not in seen and container["State"] == "running":
+                seen.add(start)
+                threading.Thread(target=_check_while_running, args=(*start, has_ended), daemon=True).start()
 
 
-def _has_no_check(container_id: str) -> bool:
-    details = _get(f"{PODMAN_API}/containers/{container_id}/json")
-    return bool(details) and details["Config"].get("Healthcheck", {}).get("Test", ["NONE"])[-1] == "NONE"
+def _check_while_running(container_id: str, pid: int, has_ended: threading.Event) -> None:
+    path = f"{PODMAN_API}/containers/{container_id}"
+    with suppress(OSError):  # the engine has ended
+        details = _get(f"{path}/json")
+        check = details and details["Config"].get("Healthcheck")
+        if not check or check["Test"][-1] == "NONE":
+            return
+        while Path(f"/proc/{pid}").exists():
+            _get(f"{path}/healthcheck")
+            if has_ended.wait(check["Interval"] / 1e9):
+                return
 
 
 def _get(path: str) -> Any:

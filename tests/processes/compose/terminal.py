@@ -19,9 +19,9 @@ WAIT_FOR_NODES = (
 """`shoal create` gives the nodes only a minute to start."""
 
 LONGER_TIMEOUTS = {
-    "[shoal-job, create": f"[sh, -c, '{WAIT_FOR_NODES}', shoal-job, create",
+    "[shoal, create": f"[sh, -c, '{WAIT_FOR_NODES}', shoal, create",
     "timeout: 3s": "timeout: 60s",
-    "timeout: 10s": "timeout: 60s",
+    "retries: 2": "retries: 100",
     "start_period: 60s": "start_period: 600s",
     "node-timeout 5000": "node-timeout 15000 --cluster-manual-failover-timeout 60000",
 }

@@ -8,7 +8,6 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -24,7 +23,7 @@ from tests.processes.compose.writers import CLIENTS, Writer, is_timeout
 from tests.processes.nodes import HOST, ask, wait_until
 
 RELEASES = {"0.4.0": "81a858dc", "0.5.0": "048b64a0"}
-IDLE_SECONDS = 60
+IDLE_SECONDS = 110
 MAX_IDLE_SHARE = 0.1
 LAN_ADDRESS = "192.0.2.7"
 IMPORT = "import shoal.node.runtime.cluster_node"
@@ -151,8 +150,7 @@ def one_container(terminal: Terminal) -> None:
     """The image's health check finds the nodes of `shoal up`, and a client on the host reaches them."""
     (command,) = re.findall(r"^docker run .* shoal up .*", (DEPLOY / "README.md").read_text(), re.MULTILINE)
     terminal.type(command.replace("docker run", "docker run --name cluster"))
-    health = partial(run, "docker", "inspect", "--format={{.State.Health.Status}}", "cluster")
-    wait_until(lambda: health() == "healthy\n", "the container is healthy")
+    wait_until(lambda: _health_of("cluster") == "healthy", "the container is healthy")
     with connect(password="SECRET") as client:
         assert all(client.set(key, key) for key in "abc")
 
@@ -184,20 +182,32 @@ def single_shard(terminal: Terminal) -> None:
 
 
 def failed_start(terminal: Terminal) -> None:
-    """`up --wait` ends and says why. Once the cause is gone, it succeeds, also without a removed node."""
+    """`up --wait` ends and names the service whose log says why.
+
+    Once the cause is gone, it succeeds, also without a removed node, and right after an outage.
+    """
     terminal.use_compose_file(DEPLOY / "compose.yaml")
     terminal.type("docker compose up --detach node-3")
     wait_until(lambda: ask(7003, "CONFIG", "SET", "requirepass", "other"), "node-3 has a password")
-    terminal.type(f"{UP} --no-recreate 2>&1", "... [ERR] ... node-3:7003 wants a password ...")
+    terminal.type(f"! {UP} --no-recreate 2>&1", """... service "create" didn't complete successfully ...""")
+    terminal.type("docker compose logs --tail 10 create", "... node-3:7003 wants a password ...")
     terminal.type("docker compose restart node-3")
     terminal.type(UP)
     terminal.type(f"shoal del-node {HOST}:7000 node-5 --yes")
     terminal.type("docker compose down")
     terminal.type(UP)
+    if terminal.has_shipped_timeouts:
+        terminal.type("docker compose stop node-0 node-1 node-2")
+        wait_until(lambda: _health_of("shoal-cluster-1") == "unhealthy", "the outage shows")
+        terminal.type(UP)
+
+
+def _health_of(container: str) -> str:
+    return run("docker", "inspect", "--format={{.State.Health.Status}}", container).strip()
 
 
 def idle(terminal: Terminal) -> str:
-    """The engine and the health checks use little CPU time. Only Docker's engine keeps running the checks."""
+    """The engine and the health checks use little CPU time."""
     terminal.use_compose_file(DEPLOY / "compose.yaml")
     shares = []
     for profile in ("", "extra"):

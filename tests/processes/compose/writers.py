@@ -1,4 +1,4 @@
-"""Five cluster clients that keep writing. Each has one seed and its default options.
+"""Five cluster clients that keep writing. Each has one seed and its default options, but for one of ioredis.
 
 As a program, `writers HOST FILE` runs all five, and appends each `Result` to the file as a line of JSON.
 """
