@@ -20,7 +20,6 @@ import signal
 import sys
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 from io import BytesIO
@@ -41,7 +40,6 @@ LAST_OPTION = "# Option of the last start: "
 """CONFIG REWRITE keeps comments, so the file and this record of its options always change together."""
 UNUSED_USER = "# Unused while there is an aclfile: "
 """The server does not start with users in both places."""
-HEADER_CHUNK_BYTES = 256
 
 
 def main(arguments: list[str]) -> None:
@@ -157,10 +155,8 @@ def carry_data_over(old: Storage | None, new: Storage, *, is_durable: bool) -> N
             set_aside(new.snapshot)  # the times of copied files can mislead, so no save may overwrite it
         else:
             adopt_snapshot(new)
-    elif not is_durable and is_snapshot_from_later_run(new, is_first_start=old is None):
-        adopt_snapshot(new)
-    elif is_unknown_to_aof(new, read_header(new.snapshot).get(b"repl-id")):
-        set_aside(new.snapshot)  # it may be the newer one, in a volume that was copied without its times
+    else:
+        resolve_unknown_snapshot(new, is_first_start=old is None, is_durable=is_durable)
 
 
 def check_aof_is_dispensable(old: Storage) -> None:
@@ -180,48 +176,51 @@ def was_aof_off(old: Storage | None, new: Storage) -> bool:
     return new.manifest.exists() and not any(new.aof_folder.glob("*.incr.aof"))  # left by BGREWRITEAOF
 
 
-def is_snapshot_from_later_run(storage: Storage, *, is_first_start: bool) -> bool:
-    """Whether the snapshot supersedes the AOF, as after a run with the Compose file of 0.5, which has none.
+def resolve_unknown_snapshot(storage: Storage, *, is_first_start: bool, is_durable: bool) -> None:
+    """Adopt or keep a snapshot of a run that the AOF does not know, such as one with the Compose file of 0.5.
 
-    It must have begun after the last write to the AOF. Its header has that time. The file's own time proves
-    nothing: it is that of a copy, or of the end of a save that lacks the writes made meanwhile.
-    And an AOF that has the snapshot's replication ID was on in that run.
+    That file has no AOF, and such a run leaves no other trace. The contents tell whether the AOF was on: it
+    then has the snapshot's replication ID. They cannot order two unrelated runs, so only there the times
+    decide. Times can mislead, so the file that loses is kept under another name.
+    """
+    header = header_of(storage.snapshot)
+    replid = header.get(b"repl-id")
+    if replid is None:  # the node had no replica
+        may_be_later = is_first_start or not storage.manifest.exists()
+    elif any(contains(path, replid) for path in aof_files(storage)):
+        return
+    else:
+        may_be_later = True
+    if may_be_later and not is_durable and began_after_aof(storage, header):
+        adopt_snapshot(storage)
+    elif replid is not None:
+        set_aside(storage.snapshot)
+
+
+def began_after_aof(storage: Storage, header: dict[bytes, bytes]) -> bool:
+    """Whether the snapshot began after the last write to the AOF.
+
+    Its header has that time. The file's own time must agree, but proves nothing: it may be that of a copy, or
+    of the end of a save that lacks the writes made meanwhile.
     """
     last_write = max(path.stat().st_mtime for path in aof_files(storage))
-    if storage.snapshot.stat().st_mtime <= last_write:
-        return False
-    header = read_header(storage.snapshot)
-    if int(header.get(b"ctime", 0)) <= last_write:
-        return False
-    if b"repl-id" not in header:  # the node had no replica
-        return is_first_start or not storage.manifest.exists()
-    return is_unknown_to_aof(storage, header[b"repl-id"])
-
-
-def is_unknown_to_aof(storage: Storage, replid: bytes | None) -> bool:
-    """Whether a snapshot has a replication ID that no file of the AOF mentions."""
-    return replid is not None and not any(contains(path, replid) for path in aof_files(storage))
+    return min(int(header.get(b"ctime", 0)), storage.snapshot.stat().st_mtime) > last_write
 
 
 def aof_files(storage: Storage) -> list[Path]:
     return [path for path in (single_file_aof(storage), *storage.aof_folder.glob("*")) if path.is_file()]
 
 
-def read_header(snapshot: Path) -> dict[bytes, bytes]:
-    """Return the auxiliary fields at the start of a snapshot, as far as they are readable."""
+def header_of(snapshot: Path) -> dict[bytes, bytes]:
+    """Return a snapshot's auxiliary fields. A damaged one has none, so it never supersedes an AOF."""
     # These imports are slow, and a node without a snapshot does not need them.
+    from shoal.cli.file_checks import read_header
     from shoal.node.persistence.errors import RdbError
-    from shoal.node.persistence.rdb_reader import Auxiliary, RdbReader
 
-    fields: dict[bytes, bytes] = {}
-    reader = RdbReader(skips_unknown_types=True)
-    with snapshot.open("rb") as file, suppress(RdbError):
-        while chunk := file.read(HEADER_CHUNK_BYTES):
-            for event in reader.feed(chunk):
-                if not isinstance(event, Auxiliary):
-                    return fields
-                fields[event.name] = event.value
-    return fields
+    try:
+        return read_header(snapshot)
+    except RdbError:
+        return {}
 
 
 def contains(path: Path, text: bytes) -> bool:
