@@ -88,7 +88,8 @@ async def run_rebalance(
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 1
         journal.save(encode_plan(view, moves))
-        status = await run_plan(cluster, moves, printer, options)
+        with journal.kept_alive():
+            status = await run_plan(cluster, moves, printer, options)
         journal.delete()
         return status
 

@@ -94,7 +94,8 @@ async def run_reshard(
             return 1
         if not ranges:  # named slots need no journal
             journal.save(encode_plan(view, moves))
-        status = await run_plan(cluster, moves, printer, options)
+        with journal.kept_alive():
+            status = await run_plan(cluster, moves, printer, options)
         journal.delete()
         return status
 

@@ -3,15 +3,22 @@
 The cluster alone cannot tell whether "move 100 slots" or "fail this node over" is a new request, or the
 repetition of an interrupted one. So a command saves its decision before its first change, and deletes it
 after its last. A journal is only a hint: its reader checks it against the cluster.
+
+Some time after the interruption, the same words are a new request, such as the next run of a daily job. So
+a journal expires, and any command that reads one deletes all that have.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+import os
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
+
+import trio
 
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
@@ -19,6 +26,9 @@ from shoal.cli.json_files import read_json, write_json
 from shoal.cli.local.state import default_root
 
 Decision = TypeVar("Decision")
+
+LIFETIME_SECONDS = 3600
+_RENEWAL_SECONDS = 60
 
 
 class Journal:
@@ -36,7 +46,10 @@ class Journal:
             return interpret(saved["decision"]) if saved["request"] == self._request else None
 
         try:
-            return read_json(_folder() / self._name, interpret_own)
+            _delete_expired()
+            path = _folder() / self._name
+            # An expired file stays if the folder is read-only.
+            return None if _is_expired(path) else read_json(path, interpret_own)
         except (CliError, OSError, ValueError):
             return None
 
@@ -51,9 +64,40 @@ class Journal:
                 "Set XDG_STATE_HOME to a writable folder."
             )
 
+    @contextmanager
+    def kept_alive(self) -> Iterator[None]:
+        """Keep the journal from expiring during work that may take hours."""
+        scope = trio.CancelScope()
+
+        async def renew() -> None:
+            with scope:
+                while True:
+                    await trio.sleep(_RENEWAL_SECONDS)
+                    with suppress(CliError, OSError):
+                        os.utime(_folder() / self._name)
+
+        # In a nursery, Ctrl-C could reach this task, and cancel the work before it has closed its slots.
+        trio.lowlevel.spawn_system_task(renew)
+        try:
+            yield
+        finally:
+            scope.cancel()
+
     def delete(self) -> None:
         with suppress(CliError, OSError):
             (_folder() / self._name).unlink()
+
+
+def _is_expired(path: Path) -> bool:
+    """Whether a journal is too old. One from far in the future was written before the clock was set back."""
+    return abs(time.time() - path.stat().st_mtime) > LIFETIME_SECONDS
+
+
+def _delete_expired() -> None:
+    for path in _folder().glob("*.json"):
+        with suppress(OSError):  # another command may have deleted it
+            if _is_expired(path):
+                path.unlink()
 
 
 def _folder() -> Path:
