@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
+from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import seed_addresses
@@ -12,8 +13,9 @@ from shoal.cli.local.ports import is_open
 from shoal.cli.local.selection import select, select_to_connect
 from shoal.cli.local.target import target_folder, target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, obvious_address
-from shoal.cli.network.client import Credentials, connected
+from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.client_ports import client_port_address
+from shoal.cli.topology.views import parse_cluster_nodes
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
@@ -22,21 +24,36 @@ async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Add
     A plain port, the proxy for clients without cluster support, is translated here, so that no command needs
     to know about it.
     """
-    seed = await _first_reachable(given or _find_local(), credentials)
+    seed = await _first_member(given or _find_local(), credentials)
     return await client_port_address(seed, credentials) if given else seed
 
 
-async def _first_reachable(candidates: Sequence[Address], credentials: Credentials) -> Address:
+async def _first_member(candidates: Sequence[Address], credentials: Credentials) -> Address:
+    """Return the first node that answers. One that belongs to no cluster is the last choice."""
     if len(candidates) == 1:
         return candidates[0]
+    outsiders = []
     first: ConnectionLostError | None = None
     for address in candidates:
         try:
-            async with connected(address, credentials):
-                return address
+            async with connected(address, credentials) as link:
+                if not await _is_outside_any_cluster(link):
+                    return address
+            outsiders.append(address)
         except ConnectionLostError as failure:
             first = first or failure
+    if outsiders:
+        return outsiders[0]
     raise first or CliError("no address was given")
+
+
+async def _is_outside_any_cluster(link: Client) -> bool:
+    """Whether a node has neither slots nor peers, as after its removal or the loss of its disk."""
+    (reply,) = await link.call_many([("CLUSTER", "NODES")])
+    if not isinstance(reply, bytes):
+        return False  # it may be a standalone server, or the user may lack the permission
+    view = [entry for entry in parse_cluster_nodes(text_of(reply)) if "handshake" not in entry.flags]
+    return len(view) == 1 and not view[0].ranges
 
 
 def seeds_for_subject(subject: str) -> Sequence[Address]:

@@ -53,6 +53,15 @@ def test_the_first_node_that_answers_is_asked() -> None:
     assert f"cannot connect to {silent} (Connection refused)" in tried.err
 
 
+@pytest.mark.slow
+def test_a_node_outside_any_cluster_is_the_last_choice() -> None:
+    alone = nodes_reply(f"{'b' * 40} :1@1 myself,master - 0 0 0 connected")
+    with mock_server(alone) as removed, mock_server(SOUND) as member:
+        found = shoal_process("check", env={"SHOAL_TARGET": f"{removed},{member}"})
+        assert (found.status, f"using node {member}" in found.out) == (0, True)
+        assert f"using node {removed}" in shoal_process("check", f"{removed},{HOST}:{free_port()}").out
+
+
 def record(root: Path, port: int) -> None:
     """Record a running cluster as `shoal up` does, with this process as its node."""
     own = identify(os.getpid())
