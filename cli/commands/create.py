@@ -20,12 +20,13 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links, connected, open_links
 from shoal.cli.observe.cluster_poll import poll_from_view
+from shoal.cli.repair.existing_cluster import ExistingCluster, find_existing_cluster
+from shoal.cli.repair.rejoin import make_idle_primaries_replicas, wait_for_nodes
 from shoal.cli.repair.reset_seed import refuse_if_still_member
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.creation import form_cluster, not_empty_error, read_candidate, require_empty
 from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
-from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.lost_nodes import is_alone, primary_for_replacement
 from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_formed
@@ -33,7 +34,6 @@ from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.planned import new_cluster
 from shoal.cli.topology.progress import Progress
 from shoal.cli.topology.readiness import accepts_commands, read_state, wait_until_ready, why_not_ready
-from shoal.cli.topology.rejoin import make_idle_primaries_replicas, wait_for_nodes
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, require_directives
 from shoal.cli.topology.slot_plans import Shard, plan_cluster

@@ -10,6 +10,7 @@ from functools import partial
 from shoal.cli.console.output import Json, Printer, confirm, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis import briefs
+from shoal.cli.diagnosis.reachability import forced_repair, may_advise
 from shoal.cli.diagnosis.rules import run_rules
 from shoal.cli.diagnosis.service import GRACE_SECONDS, find_outages, wait_for_service
 from shoal.cli.errors import CliError, ConnectionLostError
@@ -35,7 +36,6 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import count_everywhere
-from shoal.cli.topology.liveness import is_held_failed
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.reports import (
@@ -268,10 +268,19 @@ async def _diagnose(
     return plan_repairs(view, facts, discard_strays=discard_strays, durable_replicas=durable_replicas)
 
 
+def _may_advise_force(view: Topology) -> bool:
+    """Whether the rules allow the advice to repair without the absent nodes."""
+    poll = poll_from_view(view, {})
+    return may_advise(poll, forced_repair(poll))
+
+
 def _refuse_with_unreachable(view: Topology, printer: Printer, repairs: Sequence[Repair]) -> None:
     lost = lost_nodes.absent_owners(view)
-    last_resort = " Do not use --fix-with-unreachable-masters before the cluster has marked them as failed."
-    if all(is_held_failed(view, node_id) for node_id in lost):
+    last_resort = (
+        " Do not use --fix-with-unreachable-masters before the cluster has marked them as failed,"
+        " or you know that they have stopped. They may still serve beyond a partition."
+    )
+    if _may_advise_force(view):
         last_resort = " If they are gone for good, use --fix-with-unreachable-masters."
     printer.error(
         f"{count(len(lost), 'primary')} {'does' if len(lost) == 1 else 'do'} not answer, and fixing "
@@ -309,7 +318,7 @@ def _report_left_open(view: Topology, repairs: Sequence[Repair], printer: Printe
                 f"Slots {format_ranges(tuple(slot_ranges(slots)))} stay open: they were on their way to "
                 f"{lost}, which does not answer, and nobody has taken over from "
                 "it. Keys that had arrived are only there. Start it and run this again."
-                + (last_resort if is_held_failed(view, lost.entry.id) else "")
+                + (last_resort if _may_advise_force(view) else "")
             )
 
 

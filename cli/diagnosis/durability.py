@@ -9,9 +9,8 @@ from shoal.cli.diagnosis.reachability import forced_repair
 from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.topology.conditions import InfoByNode, nodes_named_by, reported_conditions
 from shoal.cli.topology.durability import needed_replicas
-from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.remedies import replica_remedy
-from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cli.topology.views import LiveNode
 
 
 def durable_shards(poll: ClusterPoll) -> Iterator[Finding]:
@@ -72,7 +71,7 @@ def _waiting_for_term(poll: ClusterPoll, node: LiveNode, state: Mapping[str, str
     condition = reported_conditions(state).get("no-term")
     if condition is None:
         return
-    lost = down_among(poll.topology, condition.nodes) | _lost_fencing_voters(poll.topology, state)
+    lost = poll.down_among(condition.nodes) | _lost_fencing_voters(poll, state)
     names = ", ".join(sorted(lost or condition.nodes)) or "the other nodes"
     yield Finding(
         "durable-waiting",
@@ -93,7 +92,7 @@ def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
     state = states[node.id]
     replicas = [entry.id for entry in node.view if entry.primary_id == node.id]
     needed = needed_replicas(state)
-    down = down_among(view, replicas)
+    down = poll.down_among(replicas)
     stalled = nodes_named_by(state, "stalled-replica")
     effect = "refuses reads and writes" if state["durable_status"] == "unconfirmed" else "refuses writes"
     if "stalled-writes" in reported_conditions(state):
@@ -108,7 +107,7 @@ def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
         elif states.get(replica, {}).get("master_link_status") == "up":
             linked += 1
     advice, command = replica_remedy(view, states, node)
-    lost = _lost_fencing_voters(view, state)
+    lost = _lost_fencing_voters(poll, state)
     if down and linked >= needed and not node.listed_ids("cluster_keepers"):
         # Without a fencing table to fence the lost members, only forgetting them lets others count.
         advice = "Start or reconnect its missing replicas. New ones do not count while those are members."
@@ -126,6 +125,6 @@ def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
     )
 
 
-def _lost_fencing_voters(view: Topology, state: Mapping[str, str]) -> frozenset[str]:
+def _lost_fencing_voters(poll: ClusterPoll, state: Mapping[str, str]) -> frozenset[str]:
     """Return the voters that are down, if too few are left to save the table that fences stale nodes."""
-    return down_among(view, nodes_named_by(state, "no-record-quorum"))
+    return poll.down_among(nodes_named_by(state, "no-record-quorum"))

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding, LastResort
-from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, has_exited, is_down
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_copy, may_serve_elsewhere
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
@@ -15,7 +15,7 @@ from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.remedies import (
     shell_command,
 )
-from shoal.cluster.quorum import majority
+from shoal.cluster.quorum import is_majority, majority
 from shoal.cluster.state.history import Kind, Tag
 
 _ELECTION_TIMEOUTS = 5
@@ -29,7 +29,7 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
     voters = poll.voters
     noun = "primaries" if voters == poll.owners else "voters"
     quorum = majority(len(voters))
-    down = [voter for voter in voters if is_down(poll, voter)]
+    down = [voter for voter in voters if poll.is_down(voter.id)]
     reached = {
         member: sum(voter not in down and not report.has_flagged(voter.id) for voter in voters)
         for member, report in poll.live.items()
@@ -44,14 +44,14 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
         yield Finding("minority", summary, [rule], "Restore the cluster bus.", nodes, can_stop_cluster=True)
         return
     advice = f"Bring the missing {noun} back." if down else "Restore the cluster bus."
-    is_quorum_down = len(voters) - len(down) < quorum
+    is_quorum_down = _is_quorum_down(poll, frozenset(voter.id for voter in voters))
     last_resort = forced_repair(poll) if is_quorum_down else None
     evidence = [
         rule,
         f"No node reaches more than {max(reached.values())}",
         f"Down: {listing(down)}" if down else "",
     ]
-    if sum(not has_exited(poll, voter) for voter in down) >= quorum:
+    if may_serve_elsewhere(poll):
         evidence.append("They may still serve beyond a partition, so ask there before you give them up")
     summary = f"The majority of the {noun} is lost, so no replica can take over."
     yield Finding(
@@ -59,12 +59,27 @@ def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
     )
 
 
+def awaited_by_quorums(poll: ClusterPoll) -> frozenset[str]:
+    """Return the members that are down, of each quorum that has lost its majority.
+
+    `cluster_voters` elect replicas. `cluster_keepers` save the metadata that fences stale nodes. All views
+    count, because the seed may have joined too late to know them.
+    """
+    nodes = poll.topology.nodes
+    groups = {node.listed_ids(name) for node in nodes for name in ("cluster_voters", "cluster_keepers")}
+    return poll.down_among(member for group in groups if _is_quorum_down(poll, group) for member in group)
+
+
+def _is_quorum_down(poll: ClusterPoll, members: frozenset[str]) -> bool:
+    return not is_majority(members, members - poll.down_among(members))
+
+
 def stalled_failovers(poll: ClusterPoll) -> Iterator[Finding]:
     """Explain for each failed primary why none of its replicas has taken over."""
     for primary in poll.owners:
         if not _has_failed(poll, primary):
             continue
-        running = [replica for replica in poll.replicas_of(primary) if not is_down(poll, replica)]
+        running = [replica for replica in poll.replicas_of(primary) if not poll.is_down(replica.id)]
         if not any(map(has_copy, running)):
             yield _no_copy(poll, primary, running)
             continue
@@ -84,7 +99,7 @@ def stalled_failovers(poll: ClusterPoll) -> Iterator[Finding]:
 def _has_failed(poll: ClusterPoll, primary: Member) -> bool:
     """Whether a primary is marked FAIL and still silent, or has lost both its address and its replicas."""
     for peer in poll.peers_of(primary).values():
-        is_silent = peer.ping_wait_seconds(primary.id) > 0 or is_down(poll, primary)
+        is_silent = peer.ping_wait_seconds(primary.id) > 0 or poll.is_down(primary.id)
         if peer.has_flagged(primary.id, ["fail"]) and is_silent:
             return True
     is_displaced = primary.report is None and "noaddr" in primary.entry.flags  # it gets no more pings
@@ -99,12 +114,16 @@ def _no_copy(poll: ClusterPoll, primary: Member, empty_replicas: list[Member]) -
     else:
         cause = "no-replica"
         summary = f"{primary} is marked as failed, and has no running replica."
-    is_lost = is_down(poll, primary)
+    is_lost = poll.is_down(primary.id)
+    advice = "Bring it back, or a replica that has its data." if is_lost else "Reconnect it."
+    stopped = [each for each in poll.replicas_of(primary) if poll.is_down(each.id) and not each.is_displaced]
+    if is_lost and stopped:
+        advice += f" Only a replica that is down has its keys: {listing(stopped)}. Start it."
     return Finding(
         cause,
         summary,
         [f"No other node can serve {slot_names(primary.slots)}"],
-        "Bring it back, or a replica that has its data." if is_lost else "Reconnect it.",
+        advice,
         [primary.id, *(replica.id for replica in empty_replicas)],
         can_stop_cluster=True,
         last_resort=forced_repair(poll) if is_lost else None,
@@ -138,7 +157,7 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
         reason = "it has not won an election yet"
         advice = "Wait for the next attempt. It needs the votes of a majority."
         evidence += [refusal.text for refusal in refusals]
-        last_resort = forced_repair(poll) if refusals and is_down(poll, primary) else None
+        last_resort = forced_repair(poll) if refusals and poll.is_down(primary.id) else None
     summary = f"{replica} does not take over from {primary}: {reason}."
     nodes = [primary.id, replica.id]
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)

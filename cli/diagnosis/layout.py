@@ -14,7 +14,6 @@ from shoal.cli.diagnosis.reachability import forced_repair
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import slot_names
-from shoal.cli.topology.liveness import down_among
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.remedies import shell_command
 from shoal.cluster.state.history import Kind
@@ -112,7 +111,7 @@ def unmet_layout(poll: ClusterPoll) -> Iterator[Finding]:
     elif no_quorum := poll.reference.conditions.get("no-record-quorum"):
         summary = "No migration can end, and no durable shard can fail over."
         advice = "Start or reconnect the missing keepers of the fencing table."
-        last_resort = forced_repair(poll) if down_among(poll.topology, no_quorum.nodes) else None
+        last_resort = forced_repair(poll) if poll.down_among(no_quorum.nodes) else None
     elif _is_migrating(poll):
         summary, advice = _STATES["changing"]
         evidence = [f"{job.source} migrates slots to {job.target}" for job in poll.migrations]

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import best_replica, forced_repair, is_down
+from shoal.cli.diagnosis.reachability import best_replica, forced_repair
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.topology.conditions import Condition
 from shoal.cli.topology.remedies import node_command, shell_command
@@ -98,7 +98,7 @@ def condition_finding(poll: ClusterPoll, member: Member, condition: Condition) -
 
 def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Finding) -> Finding:
     """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
-    missing = [replica.id for replica in poll.replicas_of(primary) if is_down(poll, replica)]
+    missing = [replica.id for replica in poll.replicas_of(primary) if poll.is_down(replica.id)]
     if missing:
         finding = replace(finding, nodes=[primary.id, *missing])
     successor = best_replica(poll, primary)

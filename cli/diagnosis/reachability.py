@@ -17,19 +17,46 @@ from shoal.cli.topology.remedies import (
     shell_command,
 )
 from shoal.cli.topology.replicas import newest_first
+from shoal.cluster.quorum import majority
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.history import Kind, Tag
 
 
-def is_down(poll: ClusterPoll, member: Member) -> bool:
-    """Whether neither we nor any peer has a sign of life."""
-    return poll.liveness(member).is_down
-
-
 def has_exited(poll: ClusterPoll, member: Member) -> bool:
     """Whether a node's process is not running, as opposed to hung or partitioned."""
-    has_left_port = "Connection refused" in str(member.failure) or bool(member.other_node_id)
-    return has_left_port and is_down(poll, member)
+    first_failure = str(member.failure).partition(" / ")[0]  # any further address was only a fallback
+    has_left_port = "Connection refused" in first_failure or bool(member.other_node_id)
+    return has_left_port and poll.is_down(member.id)
+
+
+def is_held_failed(poll: ClusterPoll, node_id: str) -> bool:
+    """Whether the cluster holds a node to have failed, even if it still answers the tool.
+
+    FAIL needs a quorum, which may be lost. So it also counts if each peer that answers has timed the node
+    out, unless those peers may be a minority partition. They would time out the majority that still serves.
+    """
+    member = poll.members.get(node_id)
+    if member is None:
+        return True  # the nodes know it only by its ID, because it failed before they joined
+    peers = poll.peers_of(member).values()
+    if any(peer.has_flagged(node_id, ["fail"]) for peer in peers):
+        return True
+    if not peers:  # it is forgotten, or it is a standalone server, which nobody judges
+        return any(other is not member for other in poll.live)
+    is_timed_out = all(peer.has_flagged(node_id, ["fail?", "noaddr"]) for peer in peers)
+    return is_timed_out and not may_serve_elsewhere(poll)
+
+
+def may_serve_elsewhere(poll: ClusterPoll) -> bool:
+    """Whether a quorum of the voters is silent, without a sign that their processes have ended."""
+    down = (voter for voter in poll.voters if poll.is_down(voter.id))
+    silent = [voter for voter in down if not (voter.is_displaced or has_exited(poll, voter))]
+    return len(silent) >= majority(len(poll.voters))
+
+
+def may_advise(poll: ClusterPoll, last_resort: LastResort) -> bool:
+    """Whether the cluster holds all nodes to have failed whose data this command gives up."""
+    return all(is_held_failed(poll, node_id) for node_id in last_resort.gives_up)
 
 
 def has_copy(replica: Member) -> bool:
@@ -56,13 +83,13 @@ def forced_repair(poll: ClusterPoll, *, also_lost: int = 0) -> LastResort:
     """Return the forced repair, with all that it would lose. It acts on every shard whose primary is down."""
     lost_slots = poll.uncovered | also_lost
     for owner in poll.owners:
-        if is_down(poll, owner) and best_replica(poll, owner) is None:
+        if poll.is_down(owner.id) and best_replica(poll, owner) is None:
             lost_slots |= owner.slots
     loss = "any writes that only they had"
     if lost_slots:
         loss = f"all keys of {slot_names(lost_slots)}, and any other writes that only those nodes had"
     absent = [member for member in poll.members.values() if member.report is None]
-    down = [member for member in absent if is_down(poll, member)]
+    down = [member for member in absent if poll.is_down(member.id)]
     return LastResort(
         f"Only if the missing nodes are gone for good, go on without them. This loses {loss}",
         shell_command("fix", poll.topology.seed, "--fix-with-unreachable-primaries", "--yes"),
@@ -73,7 +100,7 @@ def forced_repair(poll: ClusterPoll, *, also_lost: int = 0) -> LastResort:
 def has_wrong_address(poll: ClusterPoll, member: Member) -> bool:
     """Whether the node runs, but cannot be reached from here at the address that it announces."""
     is_absent = str(member.failure).startswith(("cannot connect", "cannot find"))
-    return (is_absent or bool(member.other_node_id)) and not is_down(poll, member)
+    return (is_absent or bool(member.other_node_id)) and not poll.is_down(member.id)
 
 
 def _symptom(member: Member) -> str:
@@ -124,7 +151,7 @@ def unreadable_nodes(poll: ClusterPoll) -> Iterator[Finding]:
         is_unread = member.failure is None and not member.other_node_id and member.entry.is_addressable
         if member.report is not None or is_unread or has_wrong_address(poll, member):
             continue
-        if is_down(poll, member):
+        if poll.is_down(member.id):
             yield _node_down(poll, member)
         else:
             yield Finding(
@@ -149,7 +176,7 @@ def _node_down(poll: ClusterPoll, member: Member) -> Finding:
     silence = max((report.ping_wait_seconds(member.id) for report in peers.values()), default=0)
     is_stopped = has_exited(poll, member)
     state = "its process is not running" if is_stopped else "it hangs or is cut off"
-    if member.other_node_id or "noaddr" in member.entry.flags:
+    if member.is_displaced:
         state = "another node has taken its address"
         advice = "If its files still exist, start a node with them."
     elif not is_stopped:
@@ -188,7 +215,7 @@ def _go_on_without(poll: ClusterPoll, member: Member) -> LastResort | None:
             node_command(poll.live[successor].node.address, "REPLICAOF", "NO", "ONE"),
             gives_up=[member.id],
         )
-    if any(owner.id == member.shard and is_down(poll, owner) for owner in poll.owners):
+    if any(owner.id == member.shard and poll.is_down(owner.id) for owner in poll.owners):
         return None  # it may have its shard's last copy
     is_removable = member.id in poll.reference.entries and not (member.slots or poll.replicas_of(member))
     if not is_removable or not poll.live or running_spares(poll.topology, poll.states):
@@ -280,7 +307,7 @@ def _broken_primary_links(poll: ClusterPoll) -> Iterator[Finding]:
     """Report the replicas that are neither connected to their running primary nor syncing."""
     for replica, report in poll.live.items():
         primary = poll.members.get(replica.entry.primary_id or "")
-        if primary is None or is_down(poll, primary):
+        if primary is None or poll.is_down(primary.id):
             continue
         if not report.is_link_down or report.number("master_sync_in_progress"):
             continue

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import is_down
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.conditions import nodes_named_by
@@ -120,7 +119,7 @@ def _is_in_sync(poll: ClusterPoll, replica: Member) -> bool:
     primary = poll.members.get(replica.shard)
     if primary and primary.report and replica.id in nodes_named_by(primary.report.fields, "stalled-replica"):
         return False
-    return not is_down(poll, replica) if replica.report is None else not replica.report.is_link_down
+    return not poll.is_down(replica.id) if replica.report is None else not replica.report.is_link_down
 
 
 def crowded_zones(poll: ClusterPoll) -> Iterator[Finding]:

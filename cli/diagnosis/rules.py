@@ -21,7 +21,6 @@ from shoal.cli.diagnosis import (
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.node_conditions import with_node_conditions
 from shoal.cli.observe.cluster_poll import ClusterPoll
-from shoal.cli.topology.liveness import is_held_failed
 
 Rule = Callable[[ClusterPoll], Iterable[Finding]]
 
@@ -79,8 +78,7 @@ def diagnose(poll: ClusterPoll) -> list[Finding]:
 
 def _without_premature_loss(finding: Finding, poll: ClusterPoll) -> Finding:
     """Withhold a command that gives up a node's data, unless the cluster holds that node to have failed."""
-    given_up = finding.last_resort.gives_up if finding.last_resort else ()
-    if all(is_held_failed(poll.topology, node_id) for node_id in given_up):
+    if finding.last_resort is None or reachability.may_advise(poll, finding.last_resort):
         return finding
     return replace(finding, last_resort=None)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding, LastResort
-from shoal.cli.diagnosis.reachability import forced_repair, is_down
+from shoal.cli.diagnosis.reachability import forced_repair
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
@@ -164,7 +164,7 @@ def stalled_migrations(poll: ClusterPoll) -> Iterator[Finding]:
     """
     for job in poll.migrations:
         target = poll.members.get(job.target)
-        if target is None or not is_down(poll, target):
+        if target is None or not poll.is_down(target.id):
             continue
         is_granted = job.state == "failover-granted"
         forget = LastResort(

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
+from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.endpoints import Endpoints
-from shoal.cli.topology.liveness import Liveness, liveness
+from shoal.cli.topology.liveness import is_down
 from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -59,6 +60,11 @@ class Member:
     def shard(self) -> str:
         return self.entry.primary_id or self.id
 
+    @property
+    def is_displaced(self) -> bool:
+        """Whether the tool or a peer has found another node in its place."""
+        return bool(self.other_node_id) or "noaddr" in self.entry.flags
+
     def __str__(self) -> str:
         if self.report is not None:
             return str(self.report.node.address)
@@ -88,14 +94,16 @@ class ClusterPoll:
         """The nodes that hold the keys."""
         self.topology = Topology(reference.node.address, tuple(report.node for report in self.live.values()))
 
-    def liveness(self, member: Member) -> Liveness:
-        """Judge whether a node runs. Any error that it has replied with proves that it does."""
-        has_replied = member.failure is not None and not isinstance(member.failure, ConnectionLostError)
-        if member.report is not None:
-            return Liveness.ANSWERING
-        if has_replied or member.is_linked:
-            return Liveness.UNREACHABLE
-        return liveness(self.topology, member.id, self._hears)
+    def is_down(self, node_id: str) -> bool:
+        """Whether neither we nor any peer has a sign of life. Any error that a node replies with is one."""
+        if member := self.members.get(node_id):
+            has_replied = member.failure is not None and not isinstance(member.failure, ConnectionLostError)
+            if has_replied or member.is_linked:
+                return False
+        return is_down(self.topology, node_id, self._hears)
+
+    def down_among(self, node_ids: Iterable[str]) -> frozenset[str]:
+        return frozenset(filter(self.is_down, node_ids))
 
     def _hears(self, viewer: LiveNode, entry: NodeEntry) -> bool:
         return self.live[self.members[viewer.id]].hears(entry)
@@ -151,12 +159,18 @@ class ClusterPoll:
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
 
 
-def poll_from_view(view: Topology, states: InfoByNode, migrations: Sequence[Migration] = ()) -> ClusterPoll:
-    """Build a poll from what a command has read or planned. It has no events, rates or clocks."""
+def poll_from_view(
+    view: Topology,
+    states: InfoByNode,
+    migrations: Sequence[Migration] = (),
+    events: Mapping[str, Sequence[NodeEvent]] | None = None,
+) -> ClusterPoll:
+    """Build a poll from what a command has read or planned. It has no rates or clocks, and its time is 0."""
     reports = {}
     for node in view.nodes:
         fields = {**states.get(node.id, {}), **node.cluster_info}
         reports[node.id] = NodeReport(node, fields, time=0, round_trip=0, clock=None, migrations=migrations)
+        reports[node.id].events = events.get(node.id) if events else None
     members = [Member(node.entry, node.address, reports[node.id]) for node in view.nodes]
     absent = {lost.entry.id: lost for lost in view.absent}
     for entry in _newest_entries(reports.values()).values():

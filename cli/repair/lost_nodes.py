@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from itertools import chain
 
 from shoal.cli.diagnosis.durability import durable_shards
+from shoal.cli.diagnosis.failover import awaited_by_quorums
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Command
-from shoal.cli.observe.cluster_poll import poll_from_view
+from shoal.cli.observe.cluster_poll import ClusterPoll, poll_from_view
 from shoal.cli.repair.plan import Repair
 from shoal.cli.repair.successors import missing_targets
 from shoal.cli.tasks import for_each
@@ -22,12 +23,11 @@ from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.key_counts import keys_to_move
-from shoal.cli.topology.liveness import down_among, refuse_if_running, running_but_unreachable
+from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import format_ranges
 from shoal.cli.topology.views import LiveNode, Topology
-from shoal.cluster.quorum import is_majority
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of, slots_of
 from shoal.support.error_texts import KnownError
 
@@ -97,13 +97,13 @@ async def plan_recovery(cluster: Cluster) -> Recovery:
     """Choose the replicas to promote, and the lost nodes that the cluster would otherwise wait for."""
     view = cluster.view
     states = await read_states(cluster)
-    successors = _choose_successors(view, states)
-    forgotten = _awaited_by_durable_shards(view, states)
-    if view.nodes[0].is_self_managing:
-        forgotten |= _lost_quorums(view) | _lost_shards(view)
+    poll = poll_from_view(view, states)
+    forgotten = _awaited_by_durable_shards(poll)
+    if poll.is_self_managing:
+        forgotten |= awaited_by_quorums(poll) | _lost_shards(poll)
     elif view.nodes[0].cluster_info.get("cluster_voting", "primaries") != "primaries":
-        forgotten |= _lost_quorums(view)
-    return Recovery(successors, sorted(down_among(view, forgotten)))
+        forgotten |= awaited_by_quorums(poll)
+    return Recovery(_choose_successors(view, states), sorted(forgotten))
 
 
 def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
@@ -127,32 +127,23 @@ def _choose_successors(view: Topology, states: InfoByNode) -> list[LiveNode]:
     return successors
 
 
-def _awaited_by_durable_shards(view: Topology, states: InfoByNode) -> set[str]:
+def _awaited_by_durable_shards(poll: ClusterPoll) -> set[str]:
     """Return the lost nodes that block a durable shard. One without a primary only needs a takeover."""
-    leaderless = absent_owners(view)
-    problems = durable_shards(poll_from_view(view, states))
-    return {node for each in problems if leaderless.isdisjoint(each.nodes) for node in each.awaited}
+    leaderless = absent_owners(poll.topology)
+    findings = (each for each in durable_shards(poll) if leaderless.isdisjoint(each.nodes))
+    return {node for each in findings for node in each.awaited}
 
 
-def _lost_quorums(view: Topology) -> set[str]:
-    """Return the members of each quorum that has lost its majority.
-
-    `cluster_voters` elect replicas. `cluster_keepers` save the metadata that fences stale nodes.
-    """
-    groups = {node.listed_ids(name) for node in view.nodes for name in ("cluster_voters", "cluster_keepers")}
-    lost = (group for group in groups if not is_majority(group, group - down_among(view, group)))
-    return set(chain.from_iterable(lost))
-
-
-def _lost_shards(view: Topology) -> set[str]:
-    """Return the nodes of the shards whose primary is absent, or has restarted empty and waits."""
-    primaries = set(down_among(view, absent_owners(view)))
+def _lost_shards(poll: ClusterPoll) -> frozenset[str]:
+    """Return the members that are down, of the shards whose primary is too, or has restarted empty."""
+    view = poll.topology
+    primaries = set(poll.down_among(absent_owners(view)))
     primaries |= {
         node.id
         for node in view.primaries
         if not node.may_have_keys and node.cluster_info.get("cluster_state") == "fail"
     }
-    return primaries | _replicas_in_any_view(view, primaries)
+    return poll.down_among(primaries | _replicas_in_any_view(view, primaries))
 
 
 async def apply_recovery(cluster: Cluster, recovery: Recovery) -> None:

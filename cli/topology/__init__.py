@@ -10,7 +10,7 @@
 - conditions.py, outages.py, remedies.py: problems that nodes report in INFO, and what helps.
 - slot_plans.py, load_plans.py: which node should get which slots.
 - planned.py: the topology after a change.
-- creation.py, agreement.py, rejoin.py: joining nodes with CLUSTER MEET.
+- creation.py, agreement.py: joining nodes with CLUSTER MEET.
 
 This package may import `network` and `console`.
 """

@@ -4,13 +4,13 @@ How it arises: a firewall, an unpublished port or another password keeps the too
 Why it matters: its slots seem to have no owner, and a repair would give them away without their keys.
 The rule: a node is running if it has refused the tool, or if any node that answers is connected to it and
 does not suspect it. So a node that hangs counts as running until the node timeout has passed.
-Any other node is down. It has failed only once the cluster says so, and no advice gives it up before that.
+Any other node is down. It may only be restarting or cut off, so the rules in `diagnosis` ask for more
+evidence before they advise giving it up.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from enum import Enum, auto
 
 from shoal.cli.errors import CliError
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
@@ -25,59 +25,25 @@ _RAISE_MAXCLIENTS = (
     " With shared state, it accepts CLUSTER CONFIG-SET maxclients even now."
 )
 _STILL_CONNECTED = "is unreachable from here, but other nodes are still connected to it"
-_FAILURE_FLAGS = frozenset({"fail", "fail?", "noaddr"})
 
 Hears = Callable[[LiveNode, NodeEntry], bool]
 """Tells whether a node receives packets from the peer in one line of its view."""
-
-
-class Liveness(Enum):
-    """What the tool and the cluster know about whether a node runs."""
-
-    ANSWERING = auto()
-    UNREACHABLE = auto()
-    """It runs, but the tool cannot read it."""
-    SUSPECTED = auto()
-    """Nobody reaches it, but the cluster still waits for it. It may only be restarting."""
-    FAILED = auto()
-    """Nobody reaches it, and the cluster holds it to have failed."""
-
-    @property
-    def is_down(self) -> bool:
-        return self in (Liveness.SUSPECTED, Liveness.FAILED)
 
 
 def _is_connected(viewer: LiveNode, entry: NodeEntry) -> bool:
     return entry.is_healthy_peer
 
 
-def liveness(view: Topology, node_id: str, hears: Hears = _is_connected) -> Liveness:
-    """Judge a node by all views. A caller that knows the age of each ping can give a more exact `hears`."""
-    if any(node.id == node_id for node in view.nodes):
-        return Liveness.ANSWERING
-    has_refused = any(lost.entry.id == node_id and is_refusal(lost.reason) for lost in view.unreachable)
-    if has_refused or any(hears(viewer, entry) for viewer, entry in _peer_entries(view, node_id)):
-        return Liveness.UNREACHABLE
-    return Liveness.FAILED if is_held_failed(view, node_id) else Liveness.SUSPECTED
+def is_down(view: Topology, node_id: str, hears: Hears = _is_connected) -> bool:
+    """Whether neither the tool nor any other node reaches a node.
 
-
-def is_held_failed(view: Topology, node_id: str) -> bool:
-    """Whether the cluster holds a node to have failed, even if it still answers the tool.
-
-    FAIL needs a quorum, which may be lost. So it also counts if each peer that answers has timed the node
-    out, has found another node at its address, or has forgotten it.
+    A caller that knows the age of each ping can give a more exact `hears`.
     """
-    flags = [entry.flags for _, entry in _peer_entries(view, node_id)]
-    if any("fail" in each for each in flags):
-        return True
-    has_peers = any(node.id != node_id for node in view.nodes)
-    return has_peers and all(each & _FAILURE_FLAGS for each in flags)
-
-
-def _peer_entries(view: Topology, node_id: str) -> list[tuple[LiveNode, NodeEntry]]:
-    """Return each other node that knows this one, with its line about it."""
-    peers = (node for node in view.nodes if node.id != node_id)
-    return [(peer, entry) for peer in peers for entry in peer.view if entry.id == node_id]
+    if any(node.id == node_id for node in view.nodes):
+        return False
+    if any(lost.entry.id == node_id and is_refusal(lost.reason) for lost in view.unreachable):
+        return False
+    return not any(hears(peer, entry) for peer in view.nodes for entry in peer.view if entry.id == node_id)
 
 
 def remedy_for_refusal(error: str) -> str:
@@ -96,17 +62,13 @@ def is_refusal(error: str) -> bool:
 def running_but_unreachable(view: Topology) -> set[str]:
     """Return the IDs of the nodes that are running, although the tool could not read them."""
     known = {entry.id for node in view.nodes for entry in node.view}
-    return {node_id for node_id in known if liveness(view, node_id) is Liveness.UNREACHABLE}
-
-
-def down_among(view: Topology, node_ids: Iterable[str]) -> frozenset[str]:
-    """Return those of these nodes that neither the tool nor any other node can reach."""
-    return frozenset(node_ids) - {node.id for node in view.nodes} - running_but_unreachable(view)
+    unread = known - {node.id for node in view.nodes}
+    return {node_id for node_id in unread if not is_down(view, node_id)}
 
 
 def explain_absence(view: Topology, lost: Unreachable) -> str:
     """Say why a node was not read, and whether the other nodes still reach it."""
-    if is_refusal(lost.reason) or liveness(view, lost.entry.id).is_down:
+    if is_refusal(lost.reason) or is_down(view, lost.entry.id):
         return lost.reason
     return f"{lost.symptom}. It {_STILL_CONNECTED}."
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.rejoin import find_disconnected
+from shoal.cli.repair.rejoin import find_disconnected
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
 
 FIRST, SECOND = Address("node-0", 7000), Address("node-1", 7001)

@@ -236,10 +236,20 @@ def test_one_command_makes_nodes_with_shared_state_equal():
     assert_cured(cluster)
 
 
-def test_a_minority_warns_that_the_other_nodes_may_still_serve():
-    cluster = Cluster(0)
-    isolated, *others = cluster.nodes
-    cluster.network.cut([isolated.host], [node.host for node in others])
-    cluster.run(2000)
-    _, report = run_tool(cluster, "why cluster", published={isolated.address: isolated.address})
-    assert "beyond a partition" in str(report["findings"][0])
+@pytest.mark.parametrize("replicas", [(0, 0, 0), (1, 1, 1)], ids=str)
+def test_no_command_gives_up_the_nodes_beyond_a_partition(replicas):
+    cluster = Cluster(0, replicas)
+    inside = [cluster.nodes[0], *cluster.shards[1][1:]]
+    outside = [node for node in cluster.nodes if node not in inside]
+    cluster.network.cut([node.host for node in inside], [node.host for node in outside])
+    cluster.run(3000)
+    published = {node.address: node.address for node in inside}
+
+    _, explanation = run_tool(cluster, "why cluster", published=published)
+    assert "beyond a partition" in str(explanation["findings"][0])
+    status, report = run_tool(cluster, "check", published=published)
+    assert status == 1
+    assert not DESTRUCTIVE.search(f"{report} {explanation}")
+    status, report = run_tool(cluster, "fix", "--yes", published=published)
+    assert status == 1
+    assert "Do not use --fix-with-unreachable-masters" in report["errors"][-1]

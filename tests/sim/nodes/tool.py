@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -109,6 +110,8 @@ class _Stream:
     async def receive_some(self, size: int) -> bytes:
         if self._socket.is_open and not self._input:
             await self._readers.park()
+        if self._socket.is_refused:
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
         return self._input.pop(0) if self._input else b""
 
     async def aclose(self) -> None:

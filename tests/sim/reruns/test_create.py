@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from shoal.cli.errors import CliError
-from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.conditions.asking import run_line
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
 from tests.sim.reruns.harness import Invocation, address, check_converges, end_state
@@ -35,6 +36,10 @@ def wipe(node: Node) -> None:
 
 def replica_count(cluster: Cluster) -> int:
     return sum(node.view.myself.is_replica for node in cluster.alive)
+
+
+def advised_command(failure: CliError) -> str:
+    return "shoal " + failure.details[0].partition(": shoal ")[2]
 
 
 def test_create_converges():
@@ -94,28 +99,40 @@ def test_the_replacement_of_a_node_without_its_disk_converges(member):
     assert all(len(node.view.nodes) == 4 for node in cluster.nodes)
 
 
-def test_a_lost_primary_is_known_by_its_name_after_all_nodes_have_swapped_addresses(monkeypatch):
-    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 8)
-    cluster = Cluster(0, (1, 0, 0), appendonly=True, cluster_resolve_hostnames=True)
+@pytest.mark.parametrize("swaps_addresses", [False, True], ids=["same addresses", "swapped addresses"])
+@pytest.mark.parametrize("how", ["kill", "shut down"])
+@pytest.mark.parametrize("lost_shards", [1, 2])
+def test_the_advice_comes_soon_and_keeps_the_keys_if_a_primary_loses_its_disk_while_all_are_down(
+    lost_shards, how, swaps_addresses
+):
+    cluster = Cluster(0, (1, 1, 1), appendonly=True, cluster_resolve_hostnames=True)
     for number, node in enumerate(cluster.nodes):
         node._directives["cluster_announce_hostname"] = f"node-{number}"
         cluster.ask(node, "CONFIG", "SET", "cluster-announce-hostname", f"node-{number}")
-    lost = cluster.nodes[0]
-    cluster.ask(lost, "SET", KEY, 1)
+    cluster.ask(cluster.nodes[0], "SET", KEY, 1)
     cluster.run(2000)
-    for node in cluster.nodes:
+    if how == "shut down":
+        for node in cluster.nodes:
+            cluster.connect(node).send(("SHUTDOWN",))
+        cluster.run_until(lambda: not cluster.alive, "all nodes have stopped")
+    for node in cluster.alive:
         node.kill()
-    lost.storage.files.clear()
-    for node, host in zip(cluster.nodes, [each.host for each in reversed(cluster.nodes)], strict=True):
+    for primary, _ in cluster.shards[:lost_shards]:
+        primary.storage.files.clear()
+    hosts = [node.host for node in cluster.nodes]
+    for node, host in zip(cluster.nodes, reversed(hosts) if swaps_addresses else hosts, strict=True):
         node.host = host
         node.start()
+
+    started_ms = cluster.scheduler.now
     with pytest.raises(CliError, match="has not rejoined") as caught:
         create(cluster).run()
-    command, _, *arguments = caught.value.details[0].partition(": shoal ")[2].split()
-    Invocation(cluster, command, arguments, cluster.nodes[1]).run()
+    assert cluster.scheduler.now - started_ms < 10 * NODE_TIMEOUT_MS
+    assert run_line(cluster, advised_command(caught.value)) == 0
     create(cluster).run()
-    assert cluster.ask(lost, "DBSIZE") == 1
-    assert all(len(node.view.nodes) == 4 for node in cluster.nodes)
+    assert [cluster.ask(node, "DBSIZE") for node in cluster.shards[0]] == [1, 1]
+    assert replica_count(cluster) == 3
+    assert all(len(node.view.nodes) == 6 for node in cluster.nodes)
 
 
 def test_members_that_are_unlisted_or_only_stopped_are_not_called_lost():
@@ -146,8 +163,7 @@ def test_a_lost_shard_fails_at_once_and_its_advice_works():
     with pytest.raises(CliError, match="has not rejoined") as caught:
         create(cluster).run()
     assert cluster.scheduler.now - started_ms < 5000
-    command, _, option = caught.value.details[0].partition(": shoal ")[2].split()
-    Invocation(cluster, command, [option, "--yes"]).run()
+    assert run_line(cluster, advised_command(caught.value)) == 0
     create(cluster).run()
 
 
@@ -183,7 +199,7 @@ def test_a_replacement_does_not_take_the_place_of_a_stopped_replica():
 
 
 def test_a_stopped_replica_with_the_last_copy_is_to_be_started(monkeypatch):
-    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 3)
+    monkeypatch.setattr("shoal.cli.repair.rejoin.START_TIMEOUT", 3)
     cluster = Cluster(0, (0, 0, 1))
     primary, replica = cluster.shards[2]
     replica.kill()
@@ -197,13 +213,12 @@ def test_a_stopped_replica_with_the_last_copy_is_to_be_started(monkeypatch):
 
 
 def test_the_advice_works_after_most_voters_have_lost_their_disks(monkeypatch):
-    monkeypatch.setattr("shoal.cli.topology.rejoin.START_TIMEOUT", 5)
+    monkeypatch.setattr("shoal.cli.repair.rejoin.START_TIMEOUT", 5)
     cluster = Cluster(0, (0, 1))
     primary, replica = cluster.shards[1]
     wipe(primary)
     with pytest.raises(CliError) as caught:
         create(cluster).run()
-    command, _, *arguments = caught.value.details[0].partition(": shoal ")[2].split()
-    Invocation(cluster, command, arguments).run()
+    assert run_line(cluster, advised_command(caught.value)) == 0
     assert "cannot outvote" in create(cluster).run()["warnings"][-1]
     assert replica.view.myself.owns_slots

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 
 import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Links
+from shoal.cli.network.client import Client, Links
+from shoal.cli.observe.events import NodeEvent, parse_events
+from shoal.cli.repair.existing_cluster import ExistingCluster, find_existing_cluster
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import read_node
-from shoal.cli.topology.existing_cluster import ExistingCluster, find_existing_cluster
+from shoal.cli.topology.outages import read_node_state
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.starting_nodes import StartingNodes
 from shoal.cli.topology.views import LiveNode, Topology
@@ -50,11 +55,12 @@ async def wait_for_nodes(
             if is_connected or is_overdue:
                 return None
         elif existing is not None:
-            is_hopeless = (
-                is_overdue or existing.has_lost_a_shard or (existing.strangers and not listed.absent)
-            )
+            if not existing.serves:
+                existing = await _with_evidence(existing, listed.links)
+            # An absent node may yet start with newer data, or with the missing vote.
+            is_stuck = not listed.absent and (existing.strangers or existing.needs_operator)
             may_change = (listed.absent or existing.may_have_unnoticed_losses) and waited < _GRACE_SECONDS
-            if is_hopeless or (is_connected and existing.is_settled and not may_change):
+            if is_overdue or is_stuck or (is_connected and existing.is_settled and not may_change):
                 return existing
         elif is_overdue:
             first, *others = listed.absent.values()
@@ -65,6 +71,27 @@ async def wait_for_nodes(
                 announced.add(address)
                 printer.step(text)
         await trio.sleep(min(_FIRST_POLL_SECONDS + waited / 10, _MAX_POLL_SECONDS))
+
+
+async def _with_evidence(existing: ExistingCluster, links: Links) -> ExistingCluster:
+    """Add the members' conditions and events, which tell why no replica takes over."""
+    states = {}
+    events = {}
+
+    async def read(node: LiveNode) -> None:
+        with suppress(CliError):  # the node has gone, or refuses; the rules make do with the others
+            states[node.id] = await read_node_state(links[node.address])
+            events[node.id] = await _read_events(links[node.address])
+
+    await for_each(existing.view.nodes, read)
+    return replace(existing, states=states, events=events)
+
+
+async def _read_events(link: Client) -> list[NodeEvent]:
+    """Read a Shoal node's events, with times relative to now. Raises CliError."""
+    now = time.time()
+    events = parse_events(await link.call("CLUSTER", "EVENTS"), now)
+    return [replace(each, first=each.first - now, last=each.last - now) for each in events]
 
 
 async def _reconnect(

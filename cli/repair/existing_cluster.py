@@ -1,25 +1,45 @@
-"""Relate the nodes on the command line of `shoal create --if-needed` to a cluster that exists. No I/O."""
+"""Relate the nodes on the command line of `shoal create --if-needed` to a cluster that exists. No I/O.
+
+Only the command line tells which empty node was which member. With that, the rules judge the cluster.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
 
-from shoal.cli.topology.liveness import Liveness, liveness
+from shoal.cli.diagnosis import root_cause
+from shoal.cli.diagnosis.finding import Finding
+from shoal.cli.diagnosis.reachability import best_replica, is_held_failed
+from shoal.cli.diagnosis.rules import diagnose
+from shoal.cli.observe.cluster_poll import ClusterPoll, poll_from_view
+from shoal.cli.observe.events import NodeEvent
+from shoal.cli.topology.conditions import InfoByNode
+from shoal.cli.topology.liveness import is_down
 from shoal.cli.topology.lost_nodes import is_alone, is_former_identity, known_ids, takeover_advice
 from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
-from shoal.cluster.quorum import is_majority
 from shoal.cluster.slots import SLOT_COUNT
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ExistingCluster:
     """`view` has the listed members that answer, and `outsiders` the other listed nodes that do."""
 
     view: Topology
     outsiders: Sequence[LiveNode]
+    states: InfoByNode = field(default_factory=dict)
+    events: Mapping[str, Sequence[NodeEvent]] = field(default_factory=dict)
+    """The rules need these and `states` only to explain an outage. Both are by node ID."""
+
+    @cached_property
+    def _poll(self) -> ClusterPoll:
+        poll = poll_from_view(self.view, self.states, events=self.events)
+        for node, entry in self.replacements:
+            poll.members[entry.id].other_node_id = node.id
+        return poll
 
     @property
     def is_single_shard(self) -> bool:
@@ -36,7 +56,7 @@ class ExistingCluster:
 
     @property
     def down(self) -> list[NodeEntry]:
-        return [entry for entry in self.unread if liveness(self.view, entry.id).is_down]
+        return [entry for entry in self.unread if is_down(self.view, entry.id)]
 
     @property
     def serves(self) -> bool:
@@ -68,12 +88,17 @@ class ExistingCluster:
         return bool(self.unread) and any(node.id not in explained for node in self.outsiders)
 
     @property
-    def has_lost_a_shard(self) -> bool:
-        """Whether all nodes of a shard have lost their disks, so that waiting cannot help."""
-        lost = (entry for _, entry in self.replacements if self.has_failed(entry))
-        # Right after a failover, one view may show the old owner, and none its replica.
-        unclaimed = ~self.view.claimed_bits
-        return any(entry.slot_bits & unclaimed and not self._has_copy(entry) for entry in lost)
+    def needs_operator(self) -> bool:
+        """Whether slots wait only for nodes that have lost their disks, so that waiting cannot help."""
+        replaced = {entry.id for _, entry in self.replacements}
+        lost_owners = {owner.id for owner in self._poll.owners if owner.id in replaced}
+        if not lost_owners:
+            return False
+        return any(
+            lost_owners.intersection(each.nodes) and replaced.issuperset(each.last_resort.gives_up)
+            for each in self._outages()
+            if each.last_resort and each.cause != "election"  # the next attempt may succeed
+        )
 
     @property
     def is_settled(self) -> bool:
@@ -85,19 +110,28 @@ class ExistingCluster:
             is_joining = not all(map(is_alone, self.outsiders))
             return not (is_joining or (self.outsiders and self.unread))
         followed = {node.entry.primary_id for node in self.view.nodes}
-        return all(self.has_failed(entry) and entry.id not in followed for _, entry in self.replacements)
+        return all(self._has_failed(entry) and entry.id not in followed for _, entry in self.replacements)
 
-    def has_failed(self, entry: NodeEntry) -> bool:
-        return liveness(self.view, entry.id) is Liveness.FAILED
+    def _has_failed(self, entry: NodeEntry) -> bool:
+        return is_held_failed(self._poll, entry.id)
+
+    def _outages(self) -> list[Finding]:
+        """Return the root causes for which the cluster does not serve."""
+        findings = root_cause.rank(self._poll, diagnose(self._poll))
+        return [each for each in findings if each.can_stop_cluster and not each.is_symptom]
 
     def advice(self) -> list[str]:
-        """Return the manual steps that add the outsiders, and remove the members that are lost."""
+        """Return the manual steps that end an outage, add the outsiders, and remove the lost members."""
         seed = self.view.seed
         replaced = {entry.id for _, entry in self.replacements}
         # Without a host name, Redis keeps nothing that would tell which node has taken the address.
         replaced |= {entry.id for entry in self.view.displaced if self.outsiders and not entry.hostname}
-        lost = [entry for entry in self.down if entry.id in replaced and self.has_failed(entry)]
-        lines = [line for entry in lost if entry.ranges for line in self._advice_for_slots(entry)]
+        lost = [entry for entry in self.down if entry.id in replaced and self._has_failed(entry)]
+        lines = [] if self.serves else list(map(str, self._outages()))
+        for entry in lost:
+            member = self._poll.members[entry.id]
+            if member.slots and best_replica(self._poll, member):
+                lines.append(takeover_advice(entry))
         for node in self.outsiders:
             if obstacle := node.cluster_info.get("cluster_rejoin_obstacle"):
                 lines.append(f"{node.address} refuses to rejoin: {obstacle}.")
@@ -105,33 +139,6 @@ class ExistingCluster:
             lines.append(f"Add the empty node: shoal add-node {node.address} {seed}{role}")
         lines += [f"Then remove the lost one: shoal del-node {seed} {entry.id}" for entry in lost]
         return lines
-
-    def _has_copy(self, primary: NodeEntry) -> bool:
-        """Whether a primary has a replica that has kept its disk, even one that is down."""
-        replaced = {entry.id for _, entry in self.replacements}
-        entries = (entry for node in self.view.nodes for entry in node.view)
-        return any(entry.primary_id == primary.id and entry.id not in replaced for entry in entries)
-
-    def _has_running_replica(self, primary: NodeEntry) -> bool:
-        replicas = (entry for entry in self.view.nodes[0].view if entry.primary_id == primary.id)
-        return any(not liveness(self.view, entry.id).is_down for entry in replicas)
-
-    def _advice_for_slots(self, lost: NodeEntry) -> list[str]:
-        """Say how to serve a lost primary's slots. Its disk may only be unmounted, so the user decides."""
-        seed = self.view.seed
-        if not self._has_copy(lost):
-            fix = f"shoal fix {seed} --fix-with-unreachable-primaries"
-            return [f"No node has a copy of the keys of {lost.id[:8]}. To go on without them: {fix}"]
-        if not self._has_running_replica(lost):
-            return [f"Only a replica that is down has the keys of {lost.id[:8]}. Start it, and try again."]
-        voters = frozenset(self.view.voter_ids)
-        with_disks = voters - {entry.id for _, entry in self.replacements}
-        mode = "--force" if is_majority(voters, with_disks) else "--takeover"
-        promote = (
-            f"If the files of {lost.id[:8]} are gone for good, promote its replica, which may lack the last "
-            f"writes, and run this again: shoal failover {seed} {lost.id} {mode}"
-        )
-        return [promote, takeover_advice(lost)]
 
 
 def find_existing_cluster(nodes: Sequence[LiveNode]) -> ExistingCluster | None:
