@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.health import data_age
 from shoal.cluster.slot_owners import own_role
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
@@ -31,7 +32,7 @@ def migrate(context: FailoverContext) -> None:
     Why it matters: without a rule, every spare replica would move to the same orphan.
     The rule: we move if
     - the cluster state is ok;
-    - our primary has more than `migration_barrier` reachable replicas;
+    - our primary has more than `migration_barrier` replicas in sync, and we are one of them;
     - the orphan has had no replica for five seconds, which gives a restarting one time to return;
     - no other spare replica suits the zones better (see `_zone_cost`);
     - among those that suit them as well, we have the smallest id in the shards with the most replicas.
@@ -50,12 +51,12 @@ def migrate(context: FailoverContext) -> None:
         return  # the layout's planner places the replicas
     # The last replica stays even with a barrier of 0: it would leave an orphan behind, and move back.
     barrier = max(1, context.settings.migration_barrier)
-    if me.primary.fail or len(_reachable_replicas(me.primary)) <= barrier:
+    if me.primary.fail or len(_synced_replicas(context, me.primary)) <= barrier:
         return
     orphans = [node for node in view.nodes.values() if _is_orphan(context, node)]
     if not orphans:
         return
-    shards = [_reachable_replicas(node) for node in view.nodes.values() if node.is_primary]
+    shards = [_synced_replicas(context, node) for node in view.nodes.values() if node.is_primary]
     moves = [
         (_zone_cost(replica, replicas, orphan), -len(replicas), replica.id, orphan.id)
         for replicas in shards
@@ -86,5 +87,6 @@ def _is_orphan(context: Context, node: Node) -> bool:
     return bool(node.orphaned_since_ms) and context.now_ms - node.orphaned_since_ms > ORPHAN_WAIT_MS
 
 
-def _reachable_replicas(node: Node) -> list[Node]:
-    return [replica for replica in node.replicas if not replica.is_failing]
+def _synced_replicas(context: Context, node: Node) -> list[Node]:
+    """Return the replicas that are in sync. A former primary reports its lost writes only when it syncs."""
+    return [replica for replica in node.replicas if data_age.is_in_sync(context, replica)]

@@ -242,3 +242,21 @@ def test_a_node_that_changes_shards_says_how_many_keys_it_drops():
     assert shard.reports(shard.replica) == [notice]
     assert notice in str(run_tool(shard, "events")[1])
     assert shard.replica.server.replication.lost_writes.last_report is None
+
+
+def test_a_former_primary_reports_before_it_migrates_to_an_orphan():
+    cluster = Cluster(0, (2, 1, 1), appendonly=True, repl_diskless_sync_delay=7)
+    primary, *replicas = cluster.shards[0]
+    orphan, last_replica = cluster.shards[1]
+    cluster.ask_all(primary, [WRITE, ("WAIT", 2, 0)])
+    cluster.run(1500)
+    cluster.network.cut([primary.host], [replica.host for replica in replicas], PORT)
+    cluster.ask_all(primary, [WRITE] * 5)
+    primary.kill()
+    last_replica.kill()
+    cluster.run(12_000)
+    cluster.network.heal()
+    primary.start()
+    cluster.run_until(lambda: orphan.server.replication.stream.attached, "a replica migrates")
+    assert primary.view.myself.primary.id == orphan.id
+    assert "discards writes" in cluster.ask(primary, "INFO", "replication")
