@@ -94,6 +94,9 @@ class ResetDataset:
 class ReportAbandonedCopy:
     """Report that this replica leaves its shard with writes that may be nowhere else. It precedes a reset."""
 
+    was_primary: bool = False
+    """Whether it took those writes itself, before it was replaced."""
+
 
 @dataclass(frozen=True, slots=True)
 class PrepareDiscard:

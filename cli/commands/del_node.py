@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from contextlib import suppress
 from typing import TypeGuard
 
 from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.wording import count
+from shoal.cli.diagnosis.losses import recent_loss
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.journal import Journal
@@ -23,6 +25,7 @@ from shoal.cli.topology.conditions import reported_conditions
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.former_members import AlreadyReset, find_former_member
+from shoal.cli.topology.info import read_info
 from shoal.cli.topology.key_counts import total_keys
 from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachable
 from shoal.cli.topology.lost_nodes import known_ids
@@ -131,6 +134,7 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
         await _reassign_replicas(cluster, node, printer)
         await _forget(cluster, node.id, printer)
         await _reset(link, printer)
+        await _warn_of_lost_writes(link, node, printer)
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -159,6 +163,13 @@ async def _reset(link: Client, printer: Printer) -> None:
     else:
         expect_ok(reply, "resetting it")
         printer.line("The node is reset, and redirects its clients until you stop it.")
+
+
+async def _warn_of_lost_writes(link: Client, node: LiveNode, printer: Printer) -> None:
+    """Print the node's report of a loss, which the reset may have caused. Nobody will ask that node again."""
+    with suppress(CliError):  # the user may lack INFO
+        if report := recent_loss(await read_info(link, "replication")):
+            printer.warning(f"Node {node.address} has reported a loss of writes. It {report}.")
 
 
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:

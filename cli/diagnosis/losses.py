@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.cluster_poll import ClusterPoll
+from shoal.cli.observe.fields import as_number
 from shoal.cluster.state.history import Kind, Tag
 
 MEMORY_SECONDS = 24 * 3600
@@ -43,13 +44,19 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
             )
 
 
+def recent_loss(info: Mapping[str, str]) -> str:
+    """Return the report of discarded writes in a node's INFO, or an empty string if it has no recent one."""
+    is_recent = as_number(info.get("discarded_writes_seconds_ago")) < MEMORY_SECONDS
+    return info.get("discarded_writes", "") if is_recent else ""
+
+
 def discarded_writes(poll: ClusterPoll) -> Iterator[Finding]:
     """Warn of the writes that a node has recently discarded. The cluster is healthy by now."""
     for member, report in poll.live.items():
-        latest = report.fields.get("discarded_writes")
-        seconds = report.number("discarded_writes_seconds_ago")
-        if latest is None or seconds >= MEMORY_SECONDS:
+        latest = recent_loss(report.fields)
+        if not latest:
             continue
+        seconds = report.number("discarded_writes_seconds_ago")
         events = report.recent_events(Kind.ROLE, member.id, MEMORY_SECONDS)
         texts = [note.text for note in events if {Tag.DISCARDS, Tag.MAY_DISCARD}.intersection(note.tags)]
         yield Finding(

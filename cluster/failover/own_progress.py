@@ -6,7 +6,7 @@ from shoal.cluster.durable import terms
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import clean_stops, data_age
+from shoal.cluster.health import abandoned_copy, clean_stops, data_age
 
 
 def update(context: FailoverContext, event: ReplicationProgress) -> None:
@@ -52,6 +52,7 @@ def _update_link(
     if has_input:
         data_age.record_sync(context)
         clean_stops.record_sync(context)
+        abandoned_copy.end_divergence(context)
     if event.primary_link_up and not context.primary_link_up:
         context.announced_offset = 0  # a new history may have begun
     if event.primary_link_up and context.offset and not had_copy:

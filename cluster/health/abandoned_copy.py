@@ -1,10 +1,11 @@
 """A replica that leaves its shard says so if it may have the only copy of some writes.
 
 How it arises: CLUSTER RESET, CLUSTER REPLICATE or a layout takes a replica from a shard whose primary has
-crashed, or has restarted without its data.
+crashed, or has restarted without its data. Or the replica is a former primary that has yet to sync.
 Why it matters: the replica never syncs with that shard again, so no comparison shows what is lost.
 The rule: it reports its keys, unless another node is known to have all its writes. That is a primary which
-works or has stopped cleanly, or a working replica with at least its offset.
+works or has stopped cleanly, or a working replica with at least its offset. For a primary that was replaced
+without a manual failover or a clean stop, no node is known to have them until it has synced.
 
 Durable mode records no clean stops, so it cannot tell them from crashes, and reports nothing here.
 """
@@ -14,10 +15,30 @@ from __future__ import annotations
 from shoal.cluster.effects import ReportAbandonedCopy
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
+from shoal.cluster.state.stop_records import Restart
+
+
+def record_replacement(context: Context) -> None:
+    """Note that this primary may have writes that its successor lacks. Call this before it steps down."""
+    has_paused_writes = context.manual.replica is not None
+    has_stopped_cleanly = context.startup.restart is Restart.CLEAN or bool(context.view.resumed_offset)
+    if not (has_paused_writes or has_stopped_cleanly or context.is_durable or context.view.refuses_psync):
+        context.view.may_have_diverged = True
+
+
+def end_divergence(context: Context) -> None:
+    """Note that a sync has compared our writes with the primary's, or that we lead the shard again."""
+    if context.view.may_have_diverged:
+        context.view.may_have_diverged = False
+        context.persist()
 
 
 def report(context: Context) -> None:
     """Request the report if it is due. Call this before the node leaves its shard."""
+    if context.view.may_have_diverged:
+        end_divergence(context)
+        context.emit(ReportAbandonedCopy(was_primary=True))
+        return
     primary = context.myself.primary
     if primary is None or context.is_durable or not (primary.owns_slots and context.has_shard_data):
         return

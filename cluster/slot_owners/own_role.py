@@ -23,6 +23,8 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     me = context.myself
     view = context.view
     if me.is_primary:
+        if primary.is_in_shard_of(me):
+            abandoned_copy.record_replacement(context)
         view.unassign(me.slot_bits)
         me.migrate_to = False
         me.is_outdated = True
@@ -59,6 +61,7 @@ def become_primary(context: Context, *, has_all_writes: bool = False) -> None:
     context.view.make_primary(context.myself)
     context.view.awaits_copy = False
     context.view.has_unconfirmed_primary = False
+    abandoned_copy.end_divergence(context)
     context.yields_until_ms = 0
     context.primary_link_up = False
     context.primary_last_seen_ms = None

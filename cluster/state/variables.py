@@ -97,6 +97,8 @@ class Variables:
     """Whether this replica has exited while its primary may have had more, and has not synced since."""
     has_unconfirmed_primary: bool = flag("primaryUnconfirmed")
     """Whether our primary has not served since it restarted from a clean stop, and so may be replaced."""
+    may_have_diverged: bool = flag("mayHaveDiverged")
+    """Whether we were replaced as a primary while we took writes, and have not synced since."""
     retired: frozenset[str] = ids("durableRetired")
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")

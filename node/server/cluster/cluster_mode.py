@@ -292,8 +292,9 @@ class ClusterMode:
         was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
         if effects and ReportAbandonedCopy in map(type, effects):
-            effects.remove(ReportAbandonedCopy())
-            self._replication.lost_writes.report_abandoned_copy()
+            report = next(effect for effect in effects if type(effect) is ReportAbandonedCopy)
+            effects.remove(report)
+            self._replication.lost_writes.report_abandoned_copy(was_primary=report.was_primary)
         if effects and ResetDataset in map(type, effects):
             effects.remove(ResetDataset())
             self._replication.discard_dataset()

@@ -91,11 +91,13 @@ class LostWrites:
         reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
         self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
 
-    def report_abandoned_copy(self) -> None:
-        """Say how many keys this replica has as it leaves a shard whose primary has failed."""
+    def report_abandoned_copy(self, *, was_primary: bool) -> None:
+        """Say how many keys this replica has as it leaves a shard that may lack some of its writes."""
         keys = len(self._context.keyspace)
         if keys or any(segment.has_writes for segment in self._positions.segments()):
             reason = "whose primary has failed, and may lack some of its writes"
+            if was_primary:
+                reason = "whose new primary may lack its last writes, because they have not synced"
             self._publish(f"gives up its copy of a shard (keys: {keys}) {reason}", Tag.MAY_DISCARD)
 
     def restore_report(self) -> None:

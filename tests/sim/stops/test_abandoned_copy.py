@@ -61,3 +61,54 @@ def test_the_tool_shows_the_report_of_a_move_even_after_a_restart():
     assert "discarded_writes_seconds_ago:2\r" in cluster.ask(replica, "INFO", "replication")
     assert any(REPORT in entry.note.text for entry in replica.cluster.machine.history.since(0))
     assert "discarded-writes" in str(run_tool(cluster, "why cluster")[1])
+
+
+def with_former_primary(ending):
+    """Return a cluster and its replaced primary, which is back and cannot sync."""
+    cluster = Cluster(0, (1, 1, 1), appendonly=True)
+    primary, replica = cluster.shards[0]
+    cluster.ask_all(primary, [("SET", tag_of(0), 1), ("WAIT", 1, 0)])
+    cluster.ask(replica, "ACL", "SETUSER", "default", "-psync")
+    if ending == "manual failover":
+        cluster.ask(replica, "CLUSTER", "FAILOVER")
+    elif ending == "takeover":
+        cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    elif ending == "crash":
+        primary.kill()
+    else:
+        primary.terminate()
+    cluster.run_until(lambda: replica.view.myself.owns_slots, "the replica takes over")
+    if not primary.is_alive:
+        primary.start()
+    cluster.run_until(lambda: primary.view.myself.is_replica, "the former primary follows")
+    return cluster, primary, replica
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("ending", "is_reported"),
+    [("crash", True), ("takeover", True), ("clean stop", False), ("manual failover", False)],
+)
+def test_a_former_primary_that_leaves_before_its_sync_reports_unless_the_failover_was_planned(
+    ending, is_reported, restarts
+):
+    cluster, former, _ = with_former_primary(ending)
+    if restarts:
+        former.kill()
+        former.start()
+    cluster.run(500)
+    assert reports_at_reset(cluster, former) == is_reported
+
+
+def test_a_crashed_primary_that_has_synced_leaves_without_a_report():
+    cluster, former, successor = with_former_primary("crash")
+    cluster.ask(successor, "ACL", "SETUSER", "default", "+psync")
+    cluster.run_until(cluster.is_settled, "it syncs")
+    assert not reports_at_reset(cluster, former)
+
+
+@pytest.mark.parametrize(("ending", "is_reported"), [("crash", True), ("clean stop", False)])
+def test_del_node_prints_the_report_of_the_node_that_it_removes(ending, is_reported):
+    cluster, former, successor = with_former_primary(ending)
+    status, document = run_tool(cluster, "del-node", former.id, first=successor)
+    assert (status, REPORT in str(document["warnings"])) == (0, is_reported)
