@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from shoal.cluster.effects import Level
 from shoal.cluster.failover.context import FailoverContext
-from shoal.cluster.health import data_age
 from shoal.cluster.slot_owners import own_role
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
@@ -88,5 +87,12 @@ def _is_orphan(context: Context, node: Node) -> bool:
 
 
 def _synced_replicas(context: Context, node: Node) -> list[Node]:
-    """Return the replicas that are in sync. A former primary reports its lost writes only when it syncs."""
-    return [replica for replica in node.replicas if data_age.is_in_sync(context, replica)]
+    """Return the reachable replicas that report a sync. This node counts itself as its peers do.
+
+    One that is out of sync is no spare copy. If it was the primary, it has yet to report its lost writes.
+    """
+    return [
+        replica
+        for replica in node.replicas
+        if not replica.is_failing and (context.reports_sync if replica.is_myself else replica.reports_sync)
+    ]

@@ -56,7 +56,7 @@ def count(context: Context, elapsed_ms: int) -> None:
     nodes = context.view.nodes.values()
     absent = []
     for node in nodes:
-        if node.primary is not None and not is_in_sync(context, node):
+        if node.primary is not None and not _is_in_sync(context, node):
             absent.append(node)
         elif node.is_myself:
             node.missed_ms = 0
@@ -75,8 +75,7 @@ def count(context: Context, elapsed_ms: int) -> None:
         _refresh_offset(context)
 
 
-def is_in_sync(context: Context, node: Node) -> bool:
-    """Whether a replica follows its primary's stream, as far as this node knows."""
+def _is_in_sync(context: Context, node: Node) -> bool:
     return context.is_in_sync if node.is_myself else node.reports_sync and not node.is_failing
 
 

@@ -252,6 +252,14 @@ class Context:
         return self.primary_link_up and self.now_ms - seen_ms <= quiet_ms
 
     @property
+    def reports_sync(self) -> bool:
+        """Whether we tell our peers that we are in sync.
+
+        If we cannot save nodes.conf, it may go on vouching for files that fall behind. So we claim no sync.
+        """
+        return self.is_in_sync and self.health is not Health.UNSAVED
+
+    @property
     def reported_offset(self) -> int:
         """The offset in our headers. An empty primary reads from it whether a replica has data to save."""
         primary = self.myself.primary
@@ -349,8 +357,7 @@ class Context:
         settings = self.settings
         primary = me.shard_primary
         is_paused = self.manual.offset_is_final and me.is_primary
-        # If we cannot save nodes.conf, it may go on vouching for files that fall behind. So we claim no sync.
-        is_recent = self.is_in_sync and self.health is not Health.UNSAVED
+        is_recent = self.reports_sync
         if self.view.clean_stop is not None and me.is_primary:
             message_flags |= MessageFlag.STOPPED
         elif self.startup.restart is Restart.CLEAN:

@@ -9,6 +9,7 @@ import pytest
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.replication.positions import RECORD_EVERY_MS
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.gray_faults import fill_disk
 from tests.sim.nodes.node import PORT, Node
 from tests.sim.nodes.tool import run_tool
 
@@ -260,3 +261,16 @@ def test_a_former_primary_reports_before_it_migrates_to_an_orphan():
     cluster.run_until(lambda: orphan.server.replication.stream.attached, "a replica migrates")
     assert primary.view.myself.primary.id == orphan.id
     assert "discards writes" in cluster.ask(primary, "INFO", "replication")
+
+
+def test_a_replica_that_cannot_save_leaves_the_migration_to_the_one_that_its_peers_choose():
+    cluster = Cluster(0, (3, 1, 1))
+    _, *replicas = cluster.shards[0]
+    orphan, last_replica = cluster.shards[1]
+    first, second, _ = sorted(replicas, key=lambda node: node.id)
+    fill_disk(first)
+    cluster.ask_all(first, [("CLUSTER", "SAVECONFIG")])
+    cluster.run(2000)
+    last_replica.kill()
+    cluster.run(12_000)
+    assert [node for node in replicas if node.view.myself.primary.id == orphan.id] == [second]
