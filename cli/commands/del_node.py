@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import TypeGuard
 
 from shoal.cli.console.output import Json, Printer, confirm
@@ -133,8 +133,9 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
             await _check_owes_nothing(cluster, node)
         await _reassign_replicas(cluster, node, printer)
         await _forget(cluster, node.id, printer)
+        before = await read_info(link, "replication")
         await _reset(link, printer)
-        await _warn_of_lost_writes(link, node, printer)
+        _warn_of_lost_writes(node, before, await read_info(link, "replication"), printer)
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -165,11 +166,17 @@ async def _reset(link: Client, printer: Printer) -> None:
         printer.line("The node is reset, and redirects its clients until you stop it.")
 
 
-async def _warn_of_lost_writes(link: Client, node: LiveNode, printer: Printer) -> None:
-    """Print the node's report of a loss, which the reset may have caused. Nobody will ask that node again."""
-    with suppress(CliError):  # the user may lack INFO
-        if report := recent_loss(await read_info(link, "replication")):
-            printer.warning(f"Node {node.address} has reported a loss of writes. It {report}.")
+def _warn_of_lost_writes(
+    node: LiveNode, before: Mapping[str, str], after: Mapping[str, str], printer: Printer
+) -> None:
+    """Say what the reset may have lost, from the node's INFO. No tool will ask that node again."""
+    if report := recent_loss(after):
+        printer.warning(f"Node {node.address} has reported a loss of writes. It {report}.")
+    elif node.keys and before.get("master_link_status") == "down":
+        printer.warning(
+            f"Node {node.address} was not in sync, so its {count(node.keys, 'key')} could not be compared "
+            "with its primary's. After a crash or a forced failover, they may have included newer writes."
+        )
 
 
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:

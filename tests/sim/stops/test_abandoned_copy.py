@@ -107,8 +107,17 @@ def test_a_crashed_primary_that_has_synced_leaves_without_a_report():
     assert not reports_at_reset(cluster, former)
 
 
-@pytest.mark.parametrize(("ending", "is_reported"), [("crash", True), ("clean stop", False)])
-def test_del_node_prints_the_report_of_the_node_that_it_removes(ending, is_reported):
+@pytest.mark.parametrize(("ending", "warning"), [("crash", REPORT), ("clean stop", "could not be compared")])
+def test_del_node_warns_of_a_node_that_has_not_synced(ending, warning):
     cluster, former, successor = with_former_primary(ending)
     status, document = run_tool(cluster, "del-node", former.id, first=successor)
-    assert (status, REPORT in str(document["warnings"])) == (0, is_reported)
+    assert status == 0
+    assert warning in document["warnings"][-1]
+
+
+def test_del_node_warns_of_no_loss_for_a_replica_in_sync():
+    cluster = Cluster(0, (2, 1, 1))
+    primary, replica, _ = cluster.shards[0]
+    cluster.ask_all(primary, [("SET", tag_of(0), 1), ("WAIT", 2, 0)])
+    status, document = run_tool(cluster, "del-node", replica.id)
+    assert (status, document["warnings"]) == (0, [])
