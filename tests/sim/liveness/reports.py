@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from shoal.cli.errors import ConnectionLostError
 from tests.sim.checkers import Violation
 from tests.sim.liveness.probes import TIMEOUT_MS, Probe, unserved
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 from tests.sim.nodes.tool import run_tool
 
 if TYPE_CHECKING:
@@ -33,6 +33,9 @@ def require_reported(world: World, entry: Node, probes: list[Probe]) -> str:
         world.note(f"shoal {command} at {entry} exits with {status}: {document.get('findings', '')}")
         if status == 0:
             require_served_soon(world, probes, began_ms, f"shoal {command} exits with 0")
+    if not document.get("command") and "beyond a partition" in str(document.get("findings")):
+        # The tools cannot tell silent voters from a partition. The operator can, and follows the manual.
+        return f"shoal fix {entry.host}:{PORT} --fix-with-unreachable-primaries --yes"
     return document.get("command", "")
 
 
