@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from shoal.support.inherited_signals import reset_inherited_signals
 from shoal.support.quick_exit import quick_exit
 
 INTERRUPTED = 130
@@ -30,6 +31,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def script() -> None:
     """Run the command line, and end the process. A program that goes on afterwards must call `main`."""
+    reset_inherited_signals()
     quick_exit(main())
 
 

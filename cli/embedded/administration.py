@@ -14,6 +14,7 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
+from shoal.cli.embedded.isolation import SUCCESS_LINE
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import run_plan
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -55,3 +56,4 @@ if __name__ == "__main__":  # see isolation.py
         administer(*json.load(sys.stdin))
     except Error as problem:
         sys.exit(str(problem))
+    sys.stdout.write(SUCCESS_LINE)

@@ -13,6 +13,9 @@ from types import BuiltinFunctionType
 
 from shoal.cli.embedded.errors import Error
 
+SUCCESS_LINE = "done\n"
+"""What the new process prints last if it has succeeded."""
+
 
 def administrator() -> Callable[..., None]:
     """Return `administration.administer`, or a stand-in that runs it in a new process, which is slower."""
@@ -28,5 +31,5 @@ def administrator() -> Callable[..., None]:
 def _administer_elsewhere(*arguments: object) -> None:
     command = [sys.executable, "-P", "-m", "shoal.cli.embedded.administration"]
     done = subprocess.run(command, input=json.dumps(arguments), capture_output=True, text=True, check=False)
-    if done.returncode:
+    if not done.stdout.endswith(SUCCESS_LINE):  # a program that ignores SIGCHLD gets no exit status
         raise Error(done.stderr.strip())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import secrets
 import subprocess
@@ -72,11 +73,16 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotConten
 
 def _merge(source: Path, target: Address, password: str) -> None:
     """Load a backup of several shards with `shoal restore`, which knows which copy of a key counts."""
-    command = [sys.executable, "-P", "-m", "shoal", "restore", str(target), str(source)]
+    command = [sys.executable, "-P", "-m", "shoal", "restore", "--json", str(target), str(source)]
     environment = os.environ | {"REDISCLI_AUTH": password}
     done = subprocess.run(command, env=environment, input="", capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Error(f"cannot load {source}: {done.stdout}{done.stderr}")
+    # A program that ignores SIGCHLD gets the exit status 0 from every child, so the report counts too.
+    try:
+        errors = json.loads(done.stdout)["errors"]
+    except ValueError:
+        raise Error(f"cannot load {source}: {done.stdout}{done.stderr}") from None
+    if errors or done.returncode:
+        raise Error(f"cannot load {source}: {'; '.join(errors) or done.stderr}")
 
 
 def _definitions(client: BlockingClient) -> Iterator[Command]:

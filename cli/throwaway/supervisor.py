@@ -26,6 +26,7 @@ from shoal.cli.supervisor import control_socket, process_tree
 from shoal.cli.throwaway.actions import Actions
 from shoal.cli.throwaway.runner import exit_once
 from shoal.cli.throwaway.server import Request, Throwaway
+from shoal.support.inherited_signals import reset_inherited_signals
 from shoal.support.processes import identify
 from shoal.support.quick_exit import quick_exit
 
@@ -68,6 +69,7 @@ def _reply(**message: object) -> None:
 
 def main() -> None:
     signal.signal(signal.SIGTERM, exit_once)
+    reset_inherited_signals()
     try:
         request = Request(**json.loads(sys.stdin.buffer.readline()))
         _reply(result=_supervise(request, sys.stdin.buffer))

@@ -24,6 +24,7 @@ from importlib import invalidate_caches
 from typing import NamedTuple
 
 from shoal.node.runtime import main
+from shoal.support.inherited_signals import reset_inherited_signals
 from shoal.support.lazy_dataclasses import generate_constructors
 
 _SIGNALS = (signal.SIGCHLD, signal.SIGTERM)
@@ -135,6 +136,7 @@ def _become(node: _Descriptors) -> None:
 
 
 if __name__ == "__main__":
+    reset_inherited_signals()
     preload()
     os.chdir("/")  # the launcher outlives the folder of its first node
     _become(_ForkServer().serve())

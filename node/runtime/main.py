@@ -5,6 +5,7 @@ import os
 import signal
 import sys
 
+from shoal.support.inherited_signals import reset_inherited_signals
 from shoal.support.quick_exit import quick_exit
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
@@ -29,6 +30,9 @@ def main() -> None:
         sys.exit(f"{NEEDS_POSIX}.")
     if os.getpid() == 1:  # it gets no signal without a handler, and the node's own comes a second later
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(0))
+    else:  # the parent may have ignored it
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    reset_inherited_signals()
     import_node()
     from shoal.node.runtime import startup
     from shoal.node.runtime.process import plug_ins
