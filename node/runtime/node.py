@@ -193,7 +193,7 @@ class NodeRuntime:
                 self.log.notice(f"Ready to accept connections {kind}")
             systemd.report(self.server.config.supervised, systemd.READY)
             if owner_clock is not None:
-                await self._join_primary_endpoint()
+                await self._join_primary_endpoint(tls)
                 links = self._simulate_partition, self.primary_connection
                 await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
         return self.exit_status
@@ -226,11 +226,11 @@ class NodeRuntime:
         await shared_port.start()
         return shared_port
 
-    async def _join_primary_endpoint(self) -> None:
+    async def _join_primary_endpoint(self, tls: TlsClients) -> None:
         if request := primary_endpoint_request():
             from shoal.node.runtime.network.shared_port.primary_endpoint import serve_primary_endpoint
 
-            await serve_primary_endpoint(request, self.reactor, self.log)
+            await serve_primary_endpoint(request, self.reactor, tls, self.log)
 
     def _serve_http(self, listening: list[socket.socket]) -> None:
         from shoal.node.runtime.http.routes import build_http_server  # most nodes never need it

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _MAX_TIMEOUT_MS = 2**31 - 1
 
 observers: list[Callable[[socket.socket], None]] = []
-"""They see each connection before its first byte."""
+"""They see each connection before its first command, as the object that lives as long as it does."""
 
 
 async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str = "") -> socket.socket:
@@ -33,9 +33,11 @@ async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str =
         sock.close()
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
     sock.setblocking(False)
+    if tls is not None:
+        sock = await tls.secure(sock, host=host)
     for observe in observers:
         observe(sock)
-    return sock if tls is None else await tls.secure(sock, host=host)
+    return sock
 
 
 def limit_retransmission(sock: socket.socket, timeout_ms: int) -> None:

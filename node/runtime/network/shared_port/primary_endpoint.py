@@ -18,6 +18,7 @@ from shoal.node.runtime.network.shared_port.descriptors import Descriptors, fetc
 from shoal.node.runtime.network.shared_port.request import EndpointRequest
 from shoal.node.runtime.network.shared_port.roster import Roster
 from shoal.node.runtime.network.sockets import ListeningFailed, listen_for_clients
+from shoal.node.runtime.network.tls.clients import TlsClients
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.server_session import PrimaryEndpointSession
 
@@ -26,18 +27,22 @@ _RETRY_SECONDS = 0.02
 _MAX_ATTEMPTS = 1500
 
 
-async def serve_primary_endpoint(request: EndpointRequest, reactor: Reactor, log: Log) -> None:
+async def serve_primary_endpoint(
+    request: EndpointRequest, reactor: Reactor, tls: TlsClients, log: Log
+) -> None:
     """Join the endpoint, and start the tasks that serve it. Cluster mode must have started.
 
     While all other nodes are paused, none can send the sockets. The join then continues in the background.
     """
     done = trio.Event()
-    reactor.nursery.start_soon(_join, request, reactor, log, done)
+    reactor.nursery.start_soon(_join, request, reactor, tls, log, done)
     with trio.move_on_after(_JOIN_TIMEOUT):
         await done.wait()
 
 
-async def _join(request: EndpointRequest, reactor: Reactor, log: Log, done: trio.Event) -> None:
+async def _join(
+    request: EndpointRequest, reactor: Reactor, tls: TlsClients, log: Log, done: trio.Event
+) -> None:
     try:
         shared = await _get_descriptors(request, reactor)
     except (ListeningFailed, OSError) as error:
@@ -45,7 +50,7 @@ async def _join(request: EndpointRequest, reactor: Reactor, log: Log, done: trio
         return
     finally:
         done.set()
-    acceptor = _Acceptor(reactor, Roster(shared.roster))
+    acceptor = _Acceptor(reactor, tls, Roster(shared.roster))
     reactor.nursery.start_soon(accept_forever, shared.meeting, shared.send_to)
     for listening in shared.listening:
         reactor.nursery.start_soon(acceptor.run, listening)
@@ -69,12 +74,13 @@ async def _get_descriptors(request: EndpointRequest, reactor: Reactor) -> Descri
 class _Acceptor:
     """Accepts the endpoint's clients while this node is the newest primary."""
 
-    def __init__(self, reactor: Reactor, roster: Roster) -> None:
+    def __init__(self, reactor: Reactor, tls: TlsClients, roster: Roster) -> None:
         cluster = reactor.server.cluster
         assert cluster is not None
         self._cluster = cluster
         self._roster = roster
-        self._admit = partial(reactor.accept, kind=PrimaryEndpointSession)
+        has_only_tls = not reactor.server.config.port
+        self._admit = partial(tls.accept if has_only_tls else reactor.accept, kind=PrimaryEndpointSession)
         cluster.topology_watchers.append(self._publish_epoch)
         self._publish_epoch()
 
