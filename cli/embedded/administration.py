@@ -15,6 +15,7 @@ import trio
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.isolation import SUCCESS_LINE
+from shoal.cli.local.certificates import client_options
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import run_plan
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -44,9 +45,11 @@ async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequ
 _TASKS: dict[str, Callable[..., Awaitable[None]]] = {"form": _form, "move_slots": _move_slots}
 
 
-def administer(task: str, password: str | None, directory: str, *arguments: object) -> None:
+def administer(task: str, password: str | None, directory: str, uses_tls: bool, *arguments: object) -> None:
     """Run trio in a thread of its own, because the caller's thread may already run an event loop."""
-    login = Credentials(password=password, on_connect=partial(declare_own, Path(directory)))
+    root = Path(directory)
+    tls = client_options(root) if uses_tls else None
+    login = Credentials(password=password, tls=tls, on_connect=partial(declare_own, root))
     with public_errors(), ThreadPoolExecutor(1) as thread:
         thread.submit(lambda: trio.run(_TASKS[task], login, *arguments)).result()
 

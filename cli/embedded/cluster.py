@@ -15,14 +15,14 @@ from shoal.cli.embedded.errors import Error, require_redis_py
 from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.health import find_problem, read_view, wait_for_replicas
 from shoal.cli.embedded.isolation import administrator
-from shoal.cli.embedded.node import Node, login_in_url
+from shoal.cli.embedded.node import Node, login_options, tcp_url
 from shoal.cli.embedded.process import REPLY_TIMEOUT, NodeProcess
 from shoal.cli.embedded.snapshots import SnapshotContents, all_commands
 from shoal.cli.local.shared_port import sharing_variables
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import Command
 from shoal.cli.supervisor.ports import reserve_port
-from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT
+from shoal.cli.topology.databases import FIRST_DATABASE, PLAIN_DIRECTIVES, PLAIN_PORT, PLAIN_TLS_PORT
 from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.slot_plans import SAFE_PRIMARIES
@@ -69,6 +69,7 @@ class ClusterNodes(NodeGroup):
         plain: bool,
         durable: bool,
         follow_clock: bool,
+        tls: bool,
     ) -> None:
         if durable and replicas < 1:
             raise ValueError("durable mode needs a replica")
@@ -80,7 +81,7 @@ class ClusterNodes(NodeGroup):
             raise ValueError(f"config cannot set {PLAIN_PORT}; each node gets a free port")
         if durable:
             config = {"cluster-durable-replicas": durable_replicas(replicas), **(config or {})}
-        super().__init__(password, config, snapshot, follow_clock=follow_clock)
+        super().__init__(password, config, snapshot, follow_clock=follow_clock, tls=tls)
         self._is_plain = plain
         self._fixed_ports = FixedPorts()
         self._shared_port = 0
@@ -102,15 +103,16 @@ class ClusterNodes(NodeGroup):
         return self._least_affected(self._processes[::-1])
 
     def plain_url(self, db: int = FIRST_DATABASE) -> str:
-        """Return the URL of a database for any client, with the password if there is one."""
-        return f"redis://{login_in_url(self.password)}{LOCAL_HOST}:{self.plain_node.plain_port}/{db}"
+        """Return the URL of a database for any client, with any password and certificates."""
+        node = self.plain_node
+        return self._url_through(node, node.plain_port, db)
 
     def stable_url(self, db: int = FIRST_DATABASE) -> str:
         """Like `plain_url`, but it outlives any node: each new connection goes to the `plain_node`.
 
         That node is a proxy, which hides a failover. `SingleShard.primary_url` shows one.
         """
-        return f"redis://{login_in_url(self.password)}{self.plain_node.host}:{self._shared_port}/{db}"
+        return self._url_through(self.plain_node, self._shared_port, db)
 
     def plain_client(self, db: int = FIRST_DATABASE, **options: Any) -> redis.Redis:
         """Return a new redis-py client without cluster support. The options are those of `redis.Redis`."""
@@ -271,6 +273,12 @@ class ClusterNodes(NodeGroup):
             raise ValueError(f"{node!r} is not a node of this cluster")
         return self._processes[self.nodes.index(node)]
 
+    def _url_through(self, node: Node, port: int, db: int) -> str:
+        """Return the URL of a port that leads to this node, which may have clients from now on."""
+        process = self._process_of(node)
+        process.is_address_known = True
+        return tcp_url(process, port, db)
+
     def _side(self, nodes: Node | Iterable[Node]) -> set[NodeProcess]:
         return set(map(self._process_of, [nodes] if isinstance(nodes, Node) else nodes))
 
@@ -284,6 +292,7 @@ class ClusterNodes(NodeGroup):
         """Reserve the ports of each node, and choose its directives."""
         count = self._data_node_count + self._witness_count
         plain_ports = self._reserve_plain_ports(count, cleanup) if self._is_plain else [0] * count
+        plain_directive = PLAIN_TLS_PORT if self._uses_tls else PLAIN_PORT
         processes = []
         for number, plain_port in enumerate(plain_ports):
             port = reserve_port(cleanup, self._fixed_ports.first_node if number == 0 else 0)
@@ -293,10 +302,11 @@ class ClusterNodes(NodeGroup):
             if self._primary_count < SAFE_PRIMARIES <= count:  # the primaries alone have no majority
                 defaults["cluster-replicas-vote"] = True
             if plain_port:
-                defaults |= {**PLAIN_DIRECTIVES, PLAIN_PORT: plain_port}
+                defaults |= {**PLAIN_DIRECTIVES, plain_directive: plain_port}
             process = self._new_process(root / str(port), Address(LOCAL_HOST, port), defaults)
             process.plain_port = plain_port
-            process.variables = sharing_variables(PLAIN_PORT, self._shared_port, root) if plain_port else {}
+            if plain_port:
+                process.variables = sharing_variables(plain_directive, self._shared_port, root)
             processes.append(process)
         return processes
 
@@ -320,11 +330,15 @@ class ClusterNodes(NodeGroup):
             process.wait_ready()
             process.id = process.call("CLUSTER", "MYID").text
         ports = [process.port for process in self._processes]
-        root = str(self._processes[0].node_dir.parent)
-        administer("form", self.password, root, ports, self._replica_count, self._data_node_count)
+        administer("form", *self._administrator_login, ports, self._replica_count, self._data_node_count)
         self.wait_ok()
         for process in self._processes:
             process.apply()  # so that `plain_node` has told the others that it is ready
+
+    @property
+    def _administrator_login(self) -> tuple[str | None, str, bool]:
+        """The password, the group's directory, and whether to use the certificates in it."""
+        return self.password, str(self._processes[0].node_dir.parent), self._uses_tls
 
     def _flush(self) -> None:
         NodeProcess.call_all(self._processes[: self._primary_count], "FLUSHALL")
@@ -362,6 +376,7 @@ class Cluster(ClusterNodes):
         replicas: The number of replicas of each primary.
         durable: Whether a write is acknowledged only once half of the replicas have it.
         plain: Whether each node also has a port for clients without cluster support. See `plain_url`.
+        tls: Whether all connections use TLS, with generated certificates. See `cacert`.
         password: The password that clients need.
         config: Directives for every node, such as `{"cluster-node-timeout": 500}`.
         snapshot: An RDB file or a backup to start from. `reset` returns to it, and nothing changes it.
@@ -375,6 +390,7 @@ class Cluster(ClusterNodes):
         replicas: int = 1,
         durable: bool = False,
         plain: bool = False,
+        tls: bool = False,
         password: str | None = None,
         config: Config | None = None,
         snapshot: PathName | None = None,
@@ -390,6 +406,7 @@ class Cluster(ClusterNodes):
             plain=plain,
             durable=durable,
             follow_clock=follow_clock,
+            tls=tls,
         )
 
     def client(self, **options: Any) -> redis.RedisCluster:
@@ -424,7 +441,7 @@ class Cluster(ClusterNodes):
         target = self._disturb(to)
         self.wait_ok()
         administer = administrator()
-        administer("move_slots", self.password, str(target.node_dir.parent), target.port, target.id, wanted)
+        administer("move_slots", *self._administrator_login, target.port, target.id, wanted)
         self.wait_ok()
 
     @contextmanager
@@ -475,7 +492,7 @@ class Cluster(ClusterNodes):
             raise Error("cannot reshard during a pause or a partition")
 
     def _with_address(self, options: dict[str, Any]) -> dict[str, Any]:
-        return {"host": self.host, "port": self.port, "password": self.password, **options}
+        return {"host": self.host, "port": self.port, **login_options(self._processes[0]), **options}
 
 
 def fix_ports(cluster: ClusterNodes, ports: FixedPorts) -> None:

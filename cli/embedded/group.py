@@ -22,6 +22,7 @@ from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.report import describe_nodes
 from shoal.cli.embedded.snapshots import SnapshotContents, read_snapshot
 from shoal.cli.embedded.threads import run_to_completion
+from shoal.cli.embedded.tls import GroupTls, check_tls_names
 from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import Command
@@ -39,9 +40,19 @@ class NodeGroup(CommandFaults):
     """Nodes that start and stop together."""
 
     def __init__(
-        self, password: str | None, config: Config | None, snapshot: PathName | None, *, follow_clock: bool
+        self,
+        password: str | None,
+        config: Config | None,
+        snapshot: PathName | None,
+        *,
+        follow_clock: bool,
+        tls: bool,
     ) -> None:
         check_names(config or {})
+        if tls:
+            check_tls_names(config or {})
+        self._uses_tls = tls
+        self._tls: GroupTls | None = None
         self._password = password or None
         self._directives = render(config or {})
         self._nodes: dict[NodeProcess, Node] = {}
@@ -72,13 +83,19 @@ class NodeGroup(CommandFaults):
 
     @property
     def url(self) -> str:
-        """The address as a URL, with the password if there is one."""
+        """The address as a URL, with any password and certificates."""
         return self._seed.url
 
     @property
     def password(self) -> str | None:
         """The password of the default user."""
         return self._password
+
+    @property
+    def cacert(self) -> str | None:
+        """The path of the CA certificate that clients must trust, or None without TLS."""
+        tls = self._processes[0].tls
+        return None if tls is None else tls.cacert
 
     def start(self) -> Self:
         """Start, and return when clients can connect. Raises `Error` with the end of the log on failure."""
@@ -94,6 +111,7 @@ class NodeGroup(CommandFaults):
         with public_errors(), ExitStack() as cleanup:
             root = Path(tempfile.mkdtemp(prefix="shoal-"))
             cleanup.callback(shutil.rmtree, root, ignore_errors=True)
+            self._tls = GroupTls(root) if self._uses_tls else None
             self._nodes = {process: Node(process) for process in self._create(root, cleanup)}
             cleanup.callback(self._nodes.clear)
             for process in self._nodes:
@@ -243,12 +261,19 @@ class NodeGroup(CommandFaults):
 
     def _new_process(self, node_dir: Path, address: Address | str, defaults: Config) -> NodeProcess:
         """Configure a node with the directory `node_dir`, without starting it. The user's directives win."""
-        listener: Config = (
-            {"port": 0, "unixsocket": address} if isinstance(address, str) else {"port": address.port}
-        )
+        listener = self._listener_directives(address)
         login = dict.fromkeys(("requirepass", "masterauth"), self._password) if self._password else {}
         own = render({**_DEFAULTS, **defaults, **listener, **login, "logfile": node_dir / LOG_FILE})
-        return NodeProcess(node_dir, address, self._password, own | self._directives)
+        process = NodeProcess(node_dir, address, self._password, own | self._directives)
+        process.tls = self._tls
+        return process
+
+    def _listener_directives(self, address: Address | str) -> Config:
+        if isinstance(address, str):
+            return {"port": 0, "unixsocket": address}
+        if self._tls is not None:
+            return self._tls.directives(address.port)
+        return {"port": address.port}
 
     @abstractmethod
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:

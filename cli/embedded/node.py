@@ -15,7 +15,22 @@ if TYPE_CHECKING:
     import redis.asyncio
 
 
-def login_in_url(password: str | None) -> str:
+def tcp_url(process: NodeProcess, port: int, db: int | None = None) -> str:
+    """Return the URL of a port of this node's group, with its password and its certificates."""
+    path = "" if db is None else f"/{db}"
+    location = f"{_login_in_url(process.password)}{LOCAL_HOST}:{port}{path}"
+    if process.tls is None:
+        return f"redis://{location}"
+    return f"rediss://{location}{process.tls.url_query}"
+
+
+def login_options(process: NodeProcess) -> dict[str, Any]:
+    """Return the arguments that redis-py needs besides an address: the password and the certificates."""
+    tls = {} if process.tls is None else process.tls.redis_py_options
+    return {"password": process.password, **tls}
+
+
+def _login_in_url(password: str | None) -> str:
     return f":{quote(password, safe='')}@" if password else ""
 
 
@@ -46,10 +61,11 @@ class Node:
 
     @property
     def url(self) -> str:
-        """`redis://HOST:PORT` or `unix://PATH`, with the password if there is one."""
-        address = self._reveal().address
-        login = login_in_url(self._process.password)
-        return f"unix://{login}{quote(address)}" if isinstance(address, str) else f"redis://{login}{address}"
+        """`redis://HOST:PORT`, `rediss://HOST:PORT` or `unix://PATH`, with any password and certificates."""
+        process = self._reveal()
+        if isinstance(process.address, str):
+            return f"unix://{_login_in_url(process.password)}{quote(process.address)}"
+        return tcp_url(process, process.port)
 
     @property
     def id(self) -> str:
@@ -91,4 +107,4 @@ class Node:
             if isinstance(address, str)
             else {"host": LOCAL_HOST, "port": self.port}
         )
-        return {**place, "password": self._process.password, **options}
+        return {**place, **login_options(self._process), **options}

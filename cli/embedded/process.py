@@ -15,6 +15,7 @@ from weakref import WeakSet
 from shoal.cli.embedded.clock import Clock, real_seconds, serve_time
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.rules import Rule
+from shoal.cli.embedded.tls import GroupTls
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.state import SETTINGS_FILE, is_saving, log_tail
 from shoal.cli.network.addresses import LOCAL_HOST, Address
@@ -44,6 +45,8 @@ class NodeProcess:
         self.password = password
         self.id = ""
         self.plain_port = 0
+        self.tls: GroupTls | None = None
+        """The certificates, if all of the node's ports use TLS."""
         self.variables: Mapping[str, str] = {}
         """Extra environment variables, which are the same for all nodes of a group."""
         self.clock = Clock()
@@ -289,9 +292,11 @@ class NodeProcess:
 
     def connect(self, timeout: float | None, *, plain: bool = False) -> BlockingClient:
         """Open a new connection and log in. Raises CliError."""
-        client = BlockingClient(
-            Address(LOCAL_HOST, self.plain_port) if plain else self.address, timeout=timeout
-        )
+        address = Address(LOCAL_HOST, self.plain_port) if plain else self.address
+        if self.tls is None:
+            client = BlockingClient(address, timeout=timeout)
+        else:  # a busy node delays the handshake as it does a reply
+            client = BlockingClient(address, timeout=timeout, connect_timeout=timeout, tls=self.tls.options)
         declare_own(self.node_dir.parent, client.raw_socket())
         if self.password:
             client.send(("AUTH", self.password))

@@ -37,6 +37,7 @@ class Server(NodeGroup):
     Args:
         port: The TCP port on the loopback address. 0 chooses a free one.
         unix_socket: Listen on a Unix socket instead: at this path, or at a temporary one if True.
+        tls: Whether all connections use TLS, with generated certificates. See `cacert`.
         password: The password that clients need.
         config: Directives, such as `{"maxmemory": "10mb", "appendonly": True}`.
         directory: Load the data from here, and save it on `stop`. By default, nothing is kept.
@@ -49,6 +50,7 @@ class Server(NodeGroup):
         *,
         port: int = 0,
         unix_socket: bool | str | os.PathLike[str] = False,
+        tls: bool = False,
         password: str | None = None,
         config: Config | None = None,
         directory: str | os.PathLike[str] | None = None,
@@ -59,9 +61,11 @@ class Server(NodeGroup):
             raise ValueError(f"port must be from 0 to {MAX_PORT}, not {port}")
         if port and unix_socket:
             raise ValueError("give either port or unix_socket")
+        if tls and unix_socket:
+            raise ValueError("give either tls or unix_socket")
         if snapshot is not None and directory is not None:
             raise ValueError("give either snapshot or directory")
-        super().__init__(password, config, snapshot, follow_clock=follow_clock)
+        super().__init__(password, config, snapshot, follow_clock=follow_clock, tls=tls)
         self._port = port
         self._unix_socket = unix_socket if isinstance(unix_socket, bool) else Path(unix_socket).absolute()
         self._directory = None if directory is None else Path(directory).absolute()

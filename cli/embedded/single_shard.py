@@ -10,7 +10,7 @@ from shoal.cli.embedded.cluster import ClusterNodes
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import require_redis_py
 from shoal.cli.embedded.group import PathName
-from shoal.cli.embedded.node import Node, login_in_url
+from shoal.cli.embedded.node import Node, login_options
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.local.shared_port import primary_endpoint_variables
 from shoal.cli.network.blocking import Command
@@ -32,6 +32,7 @@ class SingleShard(ClusterNodes):
         witnesses: The number of nodes that only vote. They come last in `nodes`.
         durable: Whether a write is acknowledged only once half of the replicas have it.
         plain: Whether each node also has a port for clients without Sentinel support. See `plain_url`.
+        tls: Whether all connections use TLS, with generated certificates. See `cacert`.
         password: The password that clients need, also to ask a Sentinel.
         config: Directives for every node, such as `{"cluster-sentinel-name": "jobs"}`.
         snapshot: An RDB file or a backup to start from. `reset` returns to it, and nothing changes it.
@@ -45,6 +46,7 @@ class SingleShard(ClusterNodes):
         witnesses: int = 0,
         durable: bool = False,
         plain: bool = False,
+        tls: bool = False,
         password: str | None = None,
         config: Config | None = None,
         snapshot: PathName | None = None,
@@ -61,6 +63,7 @@ class SingleShard(ClusterNodes):
             plain=plain,
             durable=durable,
             follow_clock=follow_clock,
+            tls=tls,
         )
         self._endpoint_port = 0
         self._is_endpoint_used = False
@@ -77,7 +80,7 @@ class SingleShard(ClusterNodes):
         Old connections break after a crash, and their writes get READONLY after a failover.
         """
         self._is_endpoint_used = True
-        return f"redis://{login_in_url(self.password)}{self.nodes[0].host}:{self._endpoint_port}/{db}"
+        return self._url_through(self.nodes[0], self._endpoint_port, db)
 
     @property
     def sentinels(self) -> list[tuple[str, int]]:
@@ -113,9 +116,10 @@ class SingleShard(ClusterNodes):
         return client
 
     def _connect(self, sentinel: Any, options: dict[str, Any]) -> Any:
+        login = login_options(self._processes[0])
         # With a timeout, a paused node does not keep the client from asking the next one.
-        sentinels = sentinel(self.sentinels, sentinel_kwargs={"password": self.password, "socket_timeout": 1})
-        return sentinels.master_for(self.name, **{"password": self.password, **options})
+        sentinels = sentinel(self.sentinels, sentinel_kwargs={**login, "socket_timeout": 1})
+        return sentinels.master_for(self.name, **{**login, **options})
 
     def _create(self, root: Path, cleanup: ExitStack) -> list[NodeProcess]:
         self._endpoint_port = reserve_port(cleanup, self._fixed_ports.primary_endpoint)

@@ -1,4 +1,4 @@
-"""The certificates of `shoal up --tls`, in the folder `tls` of the cluster's directory."""
+"""The certificates of `shoal up --tls` and of embedded nodes, in the folder `tls` of their directory."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 
 from shoal.cli.atomic_files import replace_file
+from shoal.cli.errors import CliError
 from shoal.cli.local.state import writing_to
 from shoal.cli.network.tls import TlsOptions
 
@@ -22,7 +23,10 @@ def create_certificates(directory: Path, host: str) -> None:
     folder = directory / FOLDER
     if folder.exists():
         return
-    import trustme
+    try:
+        import trustme
+    except ImportError as problem:
+        raise CliError(f"cannot generate certificates ({problem}): pip install trustme") from problem
 
     authority = trustme.CA(organization_name="Shoal")
     with writing_to(directory):

@@ -18,10 +18,18 @@ def plain_url(address: Address, database: int, *, has_password: bool, tls_files:
     """
     login = f":{HIDDEN_PASSWORD}@" * has_password
     url = f"{'rediss' if tls_files else 'redis'}://{login}{address}/{database}"
-    if not tls_files:
-        return url
-    options = {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}
-    return f"{url}?{urlencode({'ssl_cert_reqs': 'required', **options}, safe='/', quote_via=quote)}"
+    return url + tls_query(tls_files) if tls_files else url
+
+
+def tls_query(tls_files: Mapping[str, str]) -> str:
+    """Return the query that gives redis-py the certificates, with its question mark."""
+    options = {"ssl_cert_reqs": "required", **redis_py_files(tls_files)}
+    return f"?{urlencode(options, safe='/', quote_via=quote)}"
+
+
+def redis_py_files(tls_files: Mapping[str, str]) -> dict[str, str]:
+    """Map the arguments of redis-py to a client's files."""
+    return {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}
 
 
 def plain_settings(url: str) -> dict[str, list[str]]:
@@ -46,9 +54,7 @@ def sentinel_settings(
     """
     sentinels = [(address.host, address.port) for address in addresses]
     login: dict[str, object] = {"password": "..."} if has_password else {}
-    files: dict[str, object] = {}
-    if tls_files:
-        files = {option: tls_files[file] for option, file in _TLS_OPTIONS.items()}
+    files = redis_py_files(tls_files) if tls_files else {}
     options = {**login, **({"ssl": True, **files} if files else {})}
     urls = ";".join(f"sentinel://{':...@' * has_password}{address}" for address in addresses)
     transport = {"master_name": name, **({"sentinel_kwargs": options} if options else {})}

@@ -43,7 +43,7 @@ from contextlib import ExitStack
 with ExitStack() as cleanup:
     closed = reserve_port(cleanup)
     with pytest.raises(shoal.Error, match="cannot connect"):
-        isolation._administer_elsewhere("move_slots", None, ".", closed, "id", [0])
+        isolation._administer_elsewhere("move_slots", None, ".", False, closed, "id", [0])
     with pytest.raises(shoal.Error, match="cannot load missing"):
         snapshots._merge(pathlib.Path("missing"), Address("127.0.0.1", closed), "secret")
 """
