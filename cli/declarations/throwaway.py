@@ -11,11 +11,11 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
-from shoal.cli.local.current_run import ENDED, run_folder
+from shoal.cli.local.current_run import ENDED, VARIABLE, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
-_OF_ALL_SERVERS = ("port", "password", "snapshot", "config")
+_OF_ALL_SERVERS = ("port", "tls", "password", "snapshot", "config", "env")
 _OF_CHECKS = ("explore", "faults", "max_faults", "inject", "check_cluster", "baseline", "accept")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _FAULTS = (
@@ -36,6 +36,8 @@ class Run(Declaration):
             "  shoal run -- npm test\n"
             "  shoal run --faults all --baseline .shoal-baseline -- npm test\n"
             "  shoal run --single-shard --endpoint primary -- go test ./...\n"
+            "  shoal run --env REDIS_HOST=host --env REDIS_PORT=port -- npm test\n"
+            "  shoal run --tls --env NODE_EXTRA_CA_CERTS=cacert -- npm test\n"
             "  shoal run --snapshot seed.rdb --config 'maxmemory 10mb' -- bash",
         )
         parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
@@ -57,6 +59,15 @@ class Run(Declaration):
         )
         add("--node-timeout", type=positive, metavar="MS", help="when a silent node fails (default 2000)")
         add("--port", type=port_or_zero, default=0, help="the port in REDIS_URL (default: a free one)")
+        add("--tls", action="store_true", help="use TLS, with a new CA whose path is in SHOAL_CACERT")
+        add(
+            "--env",
+            type=_variable,
+            action="append",
+            default=[],
+            metavar="NAME=FIELD",
+            help="also set this variable to the url, host, port, nodes, sentinel or cacert",
+        )
         add("-a", "--password", help="password of the server (default: none)")
         add("--snapshot", type=path_name, metavar="PATH", help="RDB file or backup to start from")
         add("--config", action="append", default=[], metavar="'NAME VALUE'", help="directive for every node")
@@ -275,6 +286,16 @@ def _target(options: Namespace) -> dict[str, object]:
         raise CliError("give either a node or --primary-of")
     addresses = [(node.host, node.port) for node in options.nodes]
     return {"addresses": addresses, "key": options.primary_of, "database": options.database}
+
+
+def _variable(text: str) -> tuple[str, str]:
+    """Parse NAME=FIELD. As with pytest's --shoal-env, a name alone gets the URL."""
+    name, has_field, field = text.partition("=")
+    if not name:
+        raise ArgumentTypeError("give NAME=FIELD, as in REDIS_PORT=port")
+    if name == VARIABLE:
+        raise ArgumentTypeError(f"shoal run sets {VARIABLE} itself")
+    return name, field if has_field else "url"
 
 
 def _count(text: str) -> int | None:

@@ -4,7 +4,8 @@
 - node.py: `shoal.Node`, the public view of a process.
 - process.py: one process and its control channel. `shoal.node.runtime.embedded` is the other end.
 - faults.py, rules.py: faults on single commands, and recordings.
-- directives.py: a node's configuration.
+- directives.py, tls.py: a node's configuration, and its certificates.
+- exports.py: the addresses that `shoal run` and the pytest plugin put into environment variables.
 - clock.py, snapshots.py: the nodes' time, and the data that they start with.
 - health.py, administration.py, isolation.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.

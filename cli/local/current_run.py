@@ -11,6 +11,7 @@ from shoal.cli.errors import CliError
 from shoal.support.own_connections import Connected, declare_own
 
 VARIABLE = "SHOAL_RUN"
+CACERT_VARIABLE = "SHOAL_CACERT"
 NODES_LINK = "nodes"
 """In the run's folder. It leads to the folder that the embedded nodes share."""
 HOW_TO_LEAVE = f"for other local servers, unset {VARIABLE}"

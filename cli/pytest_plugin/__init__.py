@@ -2,7 +2,7 @@
 
 - plugin.py: the options and the fixtures. Start here.
 - servers.py: the servers of a session, their reset between tests, and the report of a failed test.
-- marker.py: `pytest.mark.shoal`.
+- marker.py, variables.py: `pytest.mark.shoal`, and the variables of `--shoal-env`.
 - async_clients.py, trio_bridge.py: redis-py's asyncio client under any event loop.
 - drop_in.py: the fixture names of pytest-redis and pytest-databases.
 - explore.py, cluster_check.py, sessions.py: the options of docs/guides/failures.md.

@@ -31,9 +31,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--shoal-env",
         action="append",
-        metavar="NAME[=FIXTURE]",
+        metavar="NAME[=FIXTURE.FIELD]",
         help="start shoal_server, or a fixture such as shoal_plain_cluster, before conftest.py loads,"
-        " and put its URL in this environment variable",
+        " and put its URL in this environment variable, or its host, port, nodes, sentinel or cacert",
+    )
+    group.addoption(
+        "--shoal-tls",
+        action="store_true",
+        help="start all of Shoal's fixtures with TLS and generated certificates",
     )
     group.addoption(
         "--shoal-port",
@@ -88,8 +93,8 @@ def pytest_load_initial_conftests_again(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "shoal(primaries, replicas, witnesses, durable, password, config, client, snapshot, follow_clock):"
-        " configure Shoal's fixtures",
+        "shoal(primaries, replicas, witnesses, durable, tls, password, config, client, snapshot,"
+        " follow_clock): configure Shoal's fixtures",
     )
     if config.getoption("shoal_as_redis"):
         # Of two plugins with the same fixture, the one that was registered last wins.

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
-from urllib.parse import urlsplit
 
 import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
+from shoal.cli.embedded.exports import FIELDS, URL_FIELDS, read_field
 from shoal.cli.embedded.group import (
     NodeGroup,
     configure_for_test,
@@ -23,7 +22,8 @@ from shoal.cli.embedded.group import (
     reset_between_tests,
     start_while,
 )
-from shoal.cli.pytest_plugin.marker import Marker, read_marker
+from shoal.cli.pytest_plugin.marker import Marker, has_tls_option, read_marker
+from shoal.cli.pytest_plugin.variables import Variable, means_same_server, parse_variable
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
 if TYPE_CHECKING:
@@ -114,6 +114,7 @@ class Servers:
 
     def __init__(self, config: pytest.Config) -> None:
         self._directives = _parse_directives(config.getini("shoal_config"))
+        self._has_tls_option = has_tls_option(config)
         self._port = 0
         self._shard_needs_proxy = False
         self.marker = Marker()
@@ -144,49 +145,64 @@ class Servers:
         ):
             config.add_cleanup(cleanup)
 
-    def start_service(self, port: int, variables: Collection[str]) -> None:
+    def start_service(self, port: int, options: Collection[str]) -> None:
         """Start the server now, for tests that find it without a fixture."""
         self._port = port
-        self._shard_needs_proxy = any(each.endswith(f"={self.single_shards.fixture}") for each in variables)
+        variables = [parse_variable(option, self.standalone.fixture) for option in options]
+        self._shard_needs_proxy = any(
+            each.source == self.single_shards.fixture and each.field in URL_FIELDS for each in variables
+        )
         try:
             if port:
                 self._serve(self.standalone.fixture)
             for variable in variables:
-                name, _, fixture = variable.partition("=")
-                self._variables[name] = self._serve(fixture or self.standalone.fixture)
-                self._environment.setenv(name, self._variables[name])
+                self._export(variable)
         except (Error, OSError, ValueError) as problem:
             raise pytest.UsageError(f"cannot start Shoal: {problem}") from problem
 
-    def _serve(self, fixture: str) -> str:
-        """Start a fixture's nodes for the application. Return the URL of its client fixture's database."""
+    def _export(self, variable: Variable) -> None:
+        group, url = self._serve(variable.source)
+        value = read_field(variable.field, group, url)
+        self._variables[variable.name] = value
+        self._environment.setenv(variable.name, value)
+
+    def _serve(self, fixture: str) -> tuple[NodeGroup, str]:
+        """Start a fixture's nodes for the application.
+
+        Returns them, and the URL of the database that their client fixture uses.
+        """
         pools = {pool.fixture: pool for pool in self._pools}
         pools[_PRIMARY_URL] = self.single_shards
         if (pool := pools.get(fixture)) is None:
-            raise pytest.UsageError(f"--shoal-env=NAME= takes one of {', '.join(pools)}, not {fixture}")
+            raise pytest.UsageError(
+                f"--shoal-env=NAME= takes one of {', '.join(pools)}, not {fixture};"
+                f" it may end in one of .{', .'.join(FIELDS)}"
+            )
         pool.is_service = True
         group = pool.get(Marker())
         if fixture == _PRIMARY_URL:
-            return str(group.primary_url())
-        if pool is self.single_shards:
-            return str(group.stable_url(0))
-        return str(group.stable_url() if pool is self.plain_clusters else group.url)
+            return group, group.primary_url()
+        if pool is self.single_shards and self._shard_needs_proxy:
+            return group, group.stable_url(0)
+        if pool is self.plain_clusters:
+            return group, group.stable_url()
+        return group, group.url
 
     def restore_variables(self) -> None:
         """Undo another plugin's changes to the variables of --shoal-env, unless Django has read them."""
         if (django := sys.modules.get("django.conf")) and django.settings.configured:
             self._check_variables()
-        for name, url in self._variables.items():
-            self._environment.setenv(name, url)
+        for name, value in self._variables.items():
+            self._environment.setenv(name, value)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self) -> None:
         self._check_variables()
 
     def _check_variables(self) -> None:
-        """Stop before a test can flush another server. Another database or scheme is harmless."""
-        for name, url in self._variables.items():
-            if not re.search(rf":{urlsplit(url).port}\b", os.environ.get(name, "")):
+        """Stop before a test can flush another server."""
+        for name, value in self._variables.items():
+            if not means_same_server(value, os.environ.get(name, "")):
                 raise pytest.UsageError(
                     f"{name} was changed after --shoal-env set it, so the tests would use another server;"
                     " remove the other setting from conftest.py, pytest-env or .env"
@@ -239,6 +255,7 @@ class Servers:
         `marker` may be an equal marker of an earlier test, which pytest has cached.
         """
         return {
+            "tls": self._has_tls_option if marker.tls is None else marker.tls,
             "password": marker.password,
             "config": {**self._directives, **marker.config},
             "snapshot": self.marker.snapshot,

@@ -15,7 +15,7 @@ from typing import IO, Any, NoReturn
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
-from shoal.cli.local.current_run import VARIABLE
+from shoal.cli.local.current_run import CACERT_VARIABLE, VARIABLE
 from shoal.cli.supervisor import process_tree
 from shoal.cli.supervisor.control_socket import call, decode_reply, encode
 from shoal.support.processes import ProcessIdentity, identify
@@ -27,6 +27,8 @@ _SIGNALED = 128
 
 _SUPERVISOR = (sys.executable, "-P", "-m", "shoal.cli.throwaway.supervisor")
 _SUPERVISOR_DIED = "the supervisor of the server has died"
+_OF_ANOTHER_SERVER = (VARIABLE, CACERT_VARIABLE, "REDISCLI_AUTH")
+"""The command does not inherit these variables, which an outer run may have set."""
 _KEYBOARD_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 
 
@@ -43,10 +45,7 @@ def run_with_server(
     for number in signals:
         signal.signal(number, exit_once)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # some systems discard a signal that has no handler
-    # These two describe another server.
-    environment = {
-        name: value for name, value in os.environ.items() if name not in (VARIABLE, "REDISCLI_AUTH")
-    }
+    environment = {name: value for name, value in os.environ.items() if name not in _OF_ANOTHER_SERVER}
     with ExitStack() as cleanup:
         supervisor = subprocess.Popen(
             _SUPERVISOR,

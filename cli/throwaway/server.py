@@ -8,12 +8,14 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from shoal.cli.embedded.cluster import Cluster, FixedPorts, fix_ports
+from shoal.cli.embedded.exports import read_field
 from shoal.cli.embedded.group import processes_of
 from shoal.cli.embedded.server import Server
 from shoal.cli.embedded.single_shard import SingleShard
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import write_json
-from shoal.cli.local.current_run import NODES_LINK, VARIABLE
+from shoal.cli.local import certificates
+from shoal.cli.local.current_run import CACERT_VARIABLE, NODES_LINK, VARIABLE
 from shoal.cli.local.directives import NODE_TIMEOUT, lines_of
 from shoal.cli.local.input_files import with_absolute_files
 from shoal.cli.local.shared_port import PRIMARY_SOCKET_FILE, SOCKET_FILE
@@ -38,9 +40,12 @@ class Request:
     replicas: int | None
     node_timeout: int | None
     port: int
+    tls: bool
     password: str | None
     snapshot: str | None
     config: list[str]
+    env: list[tuple[str, str]]
+    """The name of each extra variable, and the field that it gets."""
 
 
 class Throwaway:
@@ -48,6 +53,7 @@ class Throwaway:
 
     def __init__(self, request: Request, folder: Path) -> None:
         self._folder = folder
+        self._extra_variables = request.env
         self._uses_primary_endpoint = request.endpoint == "primary"
         self._is_plain = (request.plain or request.single_shard) and not self._uses_primary_endpoint
         self.database = FIRST_DATABASE if request.plain else 0
@@ -56,6 +62,7 @@ class Throwaway:
         self.group: Server | SingleShard | Cluster
         config = _directives(request, folder)
         options: dict[str, Any] = {
+            "tls": request.tls,
             "password": request.password,
             "snapshot": request.snapshot,
             "config": config,
@@ -92,12 +99,15 @@ class Throwaway:
         return urlsplit(self.url).port or 0
 
     def variables(self) -> dict[str, str]:
-        """Return the environment variables for the command."""
+        """Return the environment variables for the command. Raises ValueError for a bad field of --env."""
+        fields = {"REDIS_URL": "url", "REDIS_NODES": "nodes"}
+        if self.group.cacert:
+            fields[CACERT_VARIABLE] = "cacert"
+        fields.update(self._extra_variables)
         return {
-            "REDIS_URL": self.url,
-            "REDIS_NODES": ",".join(map(str, processes_of(self.group))),
             VARIABLE: str(self._folder),
             **({"REDISCLI_AUTH": self.group.password} if self.group.password else {}),
+            **{name: read_field(field, self.group, self.url) for name, field in fields.items()},
         }
 
     def publish(self) -> None:
@@ -108,6 +118,8 @@ class Throwaway:
             (folder / NODES_LINK).symlink_to(nodes[0].node_dir.parent)
             socket_file = PRIMARY_SOCKET_FILE if self._uses_primary_endpoint else SOCKET_FILE
             (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / socket_file)
+            if self.group.cacert:
+                (folder / certificates.FOLDER).symlink_to(folder / NODES_LINK / certificates.FOLDER)
             for node in nodes:
                 node_directory(folder, node.port).symlink_to(node.node_dir)
         has_shared_port = self._is_plain or self._uses_primary_endpoint
@@ -121,6 +133,7 @@ class Throwaway:
                 replace(identify(pid), is_asleep=node.is_paused) if (pid := node.pid) else NO_PROCESS
                 for node in nodes
             ),
+            tls=self.group.cacert is not None,
             standalone=isinstance(self.group, Server),
             plain_port=self.url_port if has_shared_port else 0,
             own_plain_ports=tuple(node.plain_port for node in nodes) if has_shared_port else (),

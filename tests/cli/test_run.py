@@ -52,6 +52,7 @@ def test_the_command_keeps_its_arguments_streams_and_status(place):
         (["run", "--baseline", "accepted.txt", "echo"], 1, "needs --explore"),
         (["run", "--explore", "true"], 1, "Nothing was explored"),
         (["run", "--config", "dir .", "echo"], 1, "sets dir itself"),
+        (["run", "--env", "CA=cacert", "echo"], 1, "only a server with TLS"),
         (["run", "--snapshot", "missing.rdb", "echo"], 1, "missing.rdb"),
         (["run", "shoal", "fault", "close", "GET"], 1, "'close' on GET never fired"),
         (["run", "sh", "-c", "shoal fault close; ! shoal reset 2>/dev/null"], 1, "never fired"),
@@ -261,3 +262,16 @@ def test_a_rerun_ends_with_its_runner(place, number):
         runner.send_signal(number)
         runner.communicate(timeout=DEADLINE_SECONDS)  # the supervisor has the same standard error
     assert not rerun.is_alive() and place.leftovers == []
+
+
+def test_a_run_with_tls_exports_the_fields_that_are_asked_for(place):
+    place.environment["REDIS_HOST"] = "untouched"
+    script = """
+    test "$REDIS_HOST" = untouched
+    test "$SENTINEL" = "${REDIS_NODES#*,}"
+    is OK shoal cli -h "$HOST" -p "$PORT" --cacert "$SHOAL_CACERT" SET job 1
+    is 1 app GET job
+    is 1 shoal cli GET job
+    """
+    fields = "--env HOST=host --env PORT=port --env SENTINEL=sentinel"
+    place.passes(script, *f"--tls --single-shard --replicas 1 --node-timeout 60000 {fields}".split())

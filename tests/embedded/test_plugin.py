@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from shoal.cli.pytest_plugin.variables import means_same_server, parse_variable
 from tests.embedded.projects import run_pytest, run_python
 from tests.ports import free_port
 
@@ -116,3 +117,29 @@ def test_no_test_runs_if_the_variable_names_another_server(tmp_path: Path) -> No
     (tmp_path / "test_it.py").write_text("def test_it(): open('ran', 'w').close()")
     assert "URL was changed" in run_pytest(tmp_path, "--shoal-env=URL", status=4)
     assert not (tmp_path / "ran").exists()
+
+
+def test_an_application_gets_the_host_the_port_and_the_ca_of_a_tls_server() -> None:
+    options = (
+        "-Werror -p pytest_asyncio.plugin -o asyncio_default_fixture_loop_scope=function --shoal-tls "
+        "--shoal-env=URL --shoal-env=HOST=host --shoal-env=PORT=shoal_server.port --shoal-env=CACERT=cacert"
+    )
+    assert "3 passed" in run_suite("encrypted.py", *options.split())
+
+
+@pytest.mark.parametrize(
+    ("option", "source", "field"),
+    [
+        ("NAME=shoal_single_shard.primary_url", "shoal_single_shard.primary_url", "url"),
+        ("NAME=shoal_single_shard.primary_url.port", "shoal_single_shard.primary_url", "port"),
+        ("NAME=shoal_single_shard.sentinel", "shoal_single_shard", "sentinel"),
+    ],
+)
+def test_a_variable_names_an_endpoint_and_a_field(option: str, source: str, field: str) -> None:
+    assert parse_variable(option, "shoal_server") == ("NAME", source, field)
+
+
+def test_a_changed_host_or_port_means_another_server() -> None:
+    assert means_same_server("127.0.0.1", "localhost")
+    assert not means_same_server("127.0.0.1", "redis.invalid")
+    assert not means_same_server("40001", "6379")
