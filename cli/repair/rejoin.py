@@ -41,13 +41,15 @@ async def wait_for_nodes(
     """
     started = trio.current_time()
     deadline = started + START_TIMEOUT
+    most_started = 0
     last_met: dict[tuple[Address, Address], float] = {}
     announced: set[Address] = set()
     while True:
         nodes = await listed.read()
         existing = find_existing_cluster(nodes)
         waited = trio.current_time() - started
-        if listed.is_any_loading:
+        if listed.is_any_loading or len(nodes) > most_started:  # a busy machine starts them one by one
+            most_started = max(most_started, len(nodes))
             deadline = trio.current_time() + START_TIMEOUT
         is_overdue = trio.current_time() >= deadline
         is_connected = existing is None or await _reconnect(listed.links, existing, last_met)

@@ -189,6 +189,16 @@ def test_a_refused_login_is_not_retried():
     assert cluster.scheduler.now - started_ms < 2000
 
 
+def test_the_timeout_begins_again_when_another_node_has_started(monkeypatch):
+    monkeypatch.setattr("shoal.cli.repair.rejoin.START_TIMEOUT", 5)
+    cluster = empty_nodes(3)
+    for node, delay_ms in zip(cluster.nodes[1:], (4000, 8000), strict=True):
+        node.kill()
+        cluster.scheduler.after(delay_ms, node.start)
+    create(cluster).run()
+    assert all(node.view.state_ok for node in cluster.nodes)
+
+
 def test_a_replacement_does_not_take_the_place_of_a_stopped_replica():
     cluster = Cluster(0, (1, 1, 1))
     cluster.shards[0][1].kill()
