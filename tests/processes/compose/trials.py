@@ -240,7 +240,6 @@ def upgrade(terminal: Terminal) -> None:
     )
     _upgrade_cluster(terminal, "0.4.0", "SHOAL_ENDPOINT=unknown-endpoint")
     _upgrade_cluster(terminal, "0.4.0", f"SHOAL_HOST={LAN_ADDRESS}", host=LAN_ADDRESS)
-    _upgrade_self_managing(terminal)
 
 
 def _start_release(terminal: Terminal, version: str, file: str, settings: str) -> None:
@@ -280,9 +279,10 @@ def _upgrade_cluster(
     terminal.type("docker compose down --volumes")
 
 
-def _upgrade_self_managing(terminal: Terminal) -> None:
+def upgrade_self_managing(terminal: Terminal) -> None:
     """An unset SHOAL_PASSWORD must not count as an edit, which would reset the shared default user."""
-    cli = "docker compose exec node redis-cli -p 6380 -n 1"
+    cli = "docker compose exec node shoal cli -p 6380 -n 1"
+    build_release(RELEASES["0.4.0"], terminal.folder / RELEASES["0.4.0"])
     _start_release(terminal, "0.4.0", "self-managing/compose.yaml", "SHOAL_SECRET=sixteen-or-more-characters")
     terminal.type(f"{cli} SET greeting hello", "OK")
     terminal.type(f"{cli} ACL SETUSER default '(+get ~marker)'", "OK")
@@ -299,5 +299,6 @@ TRIALS: dict[str, Callable[[Terminal], str | None]] = {
     "failed-start": failed_start,
     "idle": idle,
     "upgrade": upgrade,
+    "upgrade-self-managing": upgrade_self_managing,
 }
 """A trial may return figures for the report."""

@@ -30,6 +30,8 @@ SEED_PORT = 7000
 PAUSE_SECONDS = 0.1
 JOURNAL_PAUSE_SECONDS = 0.5
 """Clients with a journal run for many minutes, so they write less often."""
+CLI_TIMEOUT_SECONDS = 10
+"""redis-cli has no timeout, and Podman can send a connection to a killed container, which stays silent."""
 TAGS = ("visits", "greeting", "b", "c")
 """The writes take turns among these hash tags: the slot that the guide moves, and one of each first shard."""
 
@@ -94,7 +96,9 @@ def javascript(library: str, host: str) -> Iterator[Write]:
 def redis_cli(host: str) -> Iterator[Write]:
     def write(key: str) -> str:
         command = [REDIS7_CLI, "-c", "-h", host, "-p", str(SEED_PORT), "SET", key, key]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=20)
+        done = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=CLI_TIMEOUT_SECONDS
+        )
         return (done.stdout + done.stderr).strip()
 
     yield write
