@@ -7,7 +7,6 @@ from contextlib import closing
 
 from shoal.cli.console.output import escape
 from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.errors import CliError
 from shoal.cli.local.state import log_tail
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.topology.info_fields import parse_info
@@ -29,7 +28,7 @@ def describe_nodes(processes: Sequence[NodeProcess]) -> str:
                     if process.id:
                         lines += _cluster_state(client, with_view=process is viewer)
                     lines += _slow_commands(client)
-            except CliError as problem:
+            except Exception as problem:  # not only CliError: the failed test may have forbidden sockets
                 lines.append(f"  error: {problem}")
         lines += (f"  log: {line}" for line in log_tail(process.node_dir, _LOG_LINES))
     return "\n".join(map(escape, lines))

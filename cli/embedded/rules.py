@@ -1,12 +1,17 @@
-"""A rule tells nodes to record commands, or to make some fail. `node/runtime/embedded_rules.py` obeys it."""
+"""A rule tells nodes to record commands, or to make some fail. `node/runtime/embedded_rules.py` obeys it.
+
+Rules are used while a test's mocks are active, so this module imports its functions by name.
+"""
 
 from __future__ import annotations
 
-import json
-import os
-import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
+from io import FileIO
+from json import loads
+from os import SEEK_CUR, fstat, unlink
 from pathlib import Path
+from tempfile import mkstemp
 from typing import NamedTuple
 
 
@@ -51,20 +56,21 @@ class Rule:
     """
 
     def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
-        descriptor, self.path = tempfile.mkstemp(prefix="shoal-rule-", dir=directory)
-        self._file = open(descriptor, "rb")  # noqa: SIM115  (it stays readable if the group stops)
+        descriptor, self.path = mkstemp(prefix="shoal-rule-", dir=directory)
+        self._file = FileIO(descriptor)  # it stays readable if the group stops
         self.message = {"path": self.path, "kind": kind, **options}
 
     @property
     def matches(self) -> int:
-        return os.fstat(self._file.fileno()).st_size
+        return fstat(self._file.fileno()).st_size
 
     def read(self) -> list[ReceivedCommand]:
         """The commands since the last call."""
         *lines, unfinished = self._file.read().split(b"\n")
-        self._file.seek(-len(unfinished), os.SEEK_CUR)
-        return json.loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: ReceivedCommand(**fields))  # type: ignore[no-any-return]
+        self._file.seek(-len(unfinished), SEEK_CUR)
+        return loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: ReceivedCommand(**fields))  # type: ignore[no-any-return]
 
     def close(self) -> None:
         self._file.close()
-        Path(self.path).unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            unlink(self.path)

@@ -7,7 +7,6 @@ wrapper only notes the stack. It appends to a file, so that forked workers are t
 from __future__ import annotations
 
 import inspect
-import json
 import linecache
 import os
 import sys
@@ -17,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, wraps
 from importlib import import_module
+from json import dumps, loads  # by name, because a test may mock those in `json`
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -160,7 +160,7 @@ class Tracer:
         self._log.truncate(0)
         origins: defaultdict[int, deque[tuple[CallSite, int]]] = defaultdict(deque)
         for line in lines:
-            checksums, call, (sender, caller, *rest) = json.loads(line)
+            checksums, call, (sender, caller, *rest) = loads(line)
             site = CallSite(SourceLine(*sender), caller and SourceLine(*caller), *rest)
             for checksum in checksums:
                 origins[checksum].append((site, call))
@@ -193,7 +193,7 @@ class Tracer:
             outermost = next((frame for frame in reversed(stack) if not frames.is_test(frame)), stack[0])
             call = self._calls.setdefault(outermost, len(self._calls))
         with suppress(OSError, ValueError, TypeError, hiredis.ProtocolError):  # it must not fail a command
-            self._log.write(json.dumps([_checksums(packed), call, site]).encode() + b"\n")
+            self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
 
 
 def _stack_up_to_test(frames: Frames) -> list[FrameType]:

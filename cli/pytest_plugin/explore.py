@@ -12,6 +12,7 @@ from shoal.cli.exploring.commands import show
 from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration, has_exposed_command
 from shoal.cli.exploring.findings import Outcome, Result, Verdict, distinct
 from shoal.cli.exploring.kinds import parse_injection
+from shoal.cli.exploring.observation import open_clients
 from shoal.cli.exploring.runs import LOST_REPLY, Injection, Run
 from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.pytest_plugin.call_sites import Tracer
@@ -30,6 +31,7 @@ class Explorer:
         self._baseline = read_baseline(config)
         self._reported: set[str] = set()
         self._threads = RerunThreads()
+        open_clients()  # connects to the running nodes, before a test can forbid sockets
         self._tracer = Tracer(config.rootpath, numbers_calls=True)
         config.add_cleanup(self._tracer.close)
         self._test: RepeatableTest | None = None
@@ -136,12 +138,17 @@ class Explorer:
         """Rerun a test that has passed, once for each fault, and end with a run without any."""
         if test.first.failure is not None:  # in a subtest, or before another plugin repeated it
             return Result(test.name, [Outcome(Verdict.FLAKY)])
+        if test.own_error is not None:
+            return Result(test.name, [_stopped_at(test.own_error)])
         if not has_exposed_command(test.first, self._kinds):
             return Result(test.name)
         item = test.item
         if cancel_timer := getattr(item.ihook, "pytest_timeout_cancel_timer", None):
             cancel_timer(item=item)  # that of pytest-timeout is meant for one run
-        keys_after_call = SavedKeys()
+        try:
+            keys_after_call = SavedKeys()
+        except (Exception, pytest.fail.Exception) as error:  # the test's mocks are still active
+            return Result(test.name, [_stopped_at(error)])
         result = Result(test.name)
         with test.rerunning():
             try:
@@ -156,10 +163,14 @@ class Explorer:
             except pytest.exit.Exception:
                 raise
             except (Exception, Hang) as error:  # as from another plugin's hook; it must not end the session
-                result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=f"Exploring stopped at {error!r}."))
+                result.outcomes.append(_stopped_at(error))
                 with suppress(Exception, Hang):
                     test.finish()
         return result
+
+
+def _stopped_at(error: BaseException) -> Outcome:
+    return Outcome(Verdict.INCOMPLETE, report=f"Exploring stopped at {error!r}.")
 
 
 def _describe_repetition(run: Run, injection: Injection, report: pytest.TestReport) -> None:

@@ -3,12 +3,13 @@
 pytest's own protocol sets the test up and calls it, so that other plugins work as usual. The reruns come
 between that call and its report. They begin with a teardown and end after a call, so pytest's teardown
 finds the state that it expects. The fixtures of wider scopes stay, unless a fault has ended their thread.
+
+Much of this runs while the test's mocks are active. So it imports by name what tests often replace.
 """
 
 from __future__ import annotations
 
 import gc
-import os
 import shlex
 import signal
 import sys
@@ -16,6 +17,8 @@ import threading
 import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from os import getpid, kill
+from threading import Event, Thread
 from typing import Any, Literal
 
 import pytest
@@ -27,6 +30,7 @@ from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.pytest_plugin.call_sites import Frames, Tracer
 from shoal.cli.pytest_plugin.failures import Hang, classify
 from shoal.cli.pytest_plugin.rerun_threads import RerunThreads, blocked_clients
+from shoal.cli.pytest_plugin.servers import IS_RERUN
 
 _HANG_SIGNAL = "SIGURG"
 """Applications and pytest-timeout use SIGALRM. This one is ignored by default, so it may come late."""
@@ -41,7 +45,8 @@ class RepeatableTest:
         self.name = item.nodeid
         self.first = Run()
         """The run that pytest makes."""
-        self.is_rerunning = False
+        self.own_error: BaseException | None = None
+        """An exception in the plugin's own work around a run, as from a mock. It ends exploring."""
         self._current = self.first
         self._first_seconds = 0.0
         self._first_teardown: pytest.TestReport | None = None
@@ -62,6 +67,10 @@ class RepeatableTest:
         self._shared_subscribers: list[str] = []
         self._blocked_at_start: set[tuple[NodeProcess, str]] = set()
 
+    @property
+    def is_rerunning(self) -> bool:
+        return self.item.stash.get(IS_RERUN, False)
+
     def repeat_option(self, injection: Injection) -> str:
         return f"--shoal-repeat={shlex.quote(f'{self.name}@{injection}')}"
 
@@ -74,19 +83,41 @@ class RepeatableTest:
         """Save the keys in the first run, and restore them once in each later one."""
         if self._has_keys:
             return
-        self._shared_subscribers = open_clients("TYPE", "pubsub")
-        if self._keys is None:
-            self._keys = SavedKeys()
-            self._blocked_at_start = blocked_clients()
-            self._shared_threads = self._threads.running()
-        else:
-            self._keys.restore()
         self._has_keys = True
+        with self._sparing_the_test():
+            self._shared_subscribers = open_clients("TYPE", "pubsub")
+            if self._keys is None:
+                self._keys = SavedKeys()
+                self._blocked_at_start = blocked_clients()
+                self._shared_threads = self._threads.running()
+            else:
+                self._keys.restore()
 
     @contextmanager
     def calling(self, injection: Injection | None) -> Iterator[None]:
         """Record the commands of the test's call, and inject a fault. Only reruns are traced."""
         self.prepare_keys()
+        stack = ExitStack()
+        with self._sparing_the_test():
+            stack.enter_context(self._recording(injection))
+        try:
+            yield
+        finally:
+            with self._sparing_the_test():
+                stack.close()
+
+    @contextmanager
+    def _sparing_the_test(self) -> Iterator[None]:
+        """Keep an exception of the block in `own_error`, so that the test does not fail for it."""
+        try:
+            yield
+        except Hang:
+            raise
+        except (Exception, pytest.fail.Exception) as error:
+            self.own_error = self.own_error or error
+
+    @contextmanager
+    def _recording(self, injection: Injection | None) -> Iterator[None]:
         run = self._current
         if shared := self._shared_subscribers:
             run.has_only_shared_subscribers = set(open_clients("TYPE", "pubsub")) <= set(shared)
@@ -120,7 +151,7 @@ class RepeatableTest:
     @contextmanager
     def rerunning(self) -> Iterator[None]:
         """End the first run, and keep the warnings and the garbage of the reruns from other tests."""
-        self.is_rerunning = True
+        self.item.stash[IS_RERUN] = True
         try:
             self._first_teardown = self._tear_down()
             with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(record=True):
@@ -129,7 +160,7 @@ class RepeatableTest:
                 patch.setattr(sys, "unraisablehook", lambda unraisable: None)
                 yield
         finally:
-            self.is_rerunning = False
+            self.item.stash[IS_RERUN] = False
 
     def run(self, injection: Injection | None, *, stays_set_up: bool = False) -> Run:
         """Set the test up and call it again, with one fault or none. Return its commands and its failure."""
@@ -159,6 +190,8 @@ class RepeatableTest:
                     (each for each in thread_failures if each.cause is not Cause.CHECK), run.failure
                 )
                 self._threads.abandon(spared=self._blocked_at_start)
+        if self.own_error is not None:
+            raise RuntimeError(f"the run could not be observed: {self.own_error!r}")
         return run
 
     def _new_crash(self, thread_failures: list[Failure], injection: Injection | None) -> Failure | None:
@@ -232,18 +265,19 @@ def _time_limit(seconds: float) -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    has_ended = threading.Event()
+    has_ended = Event()
     number = signal.Signals[_HANG_SIGNAL]
+    process_id = getpid()
 
     def interrupt(*_: object) -> None:
         raise Hang(f"the test did not end within {seconds:.0f} seconds")
 
     def watch() -> None:
         while not has_ended.wait(seconds):  # its teardown may hang too
-            os.kill(os.getpid(), number)
+            kill(process_id, number)
 
     previous = signal.signal(number, interrupt)
-    watchdog = threading.Thread(target=watch, name="shoal-explore", daemon=True)
+    watchdog = Thread(target=watch, name="shoal-explore", daemon=True)
     watchdog.start()
     try:
         yield

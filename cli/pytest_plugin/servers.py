@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 Group = TypeVar("Group", bound=NodeGroup)
 
 _PRIMARY_URL = "shoal_single_shard.primary_url"
+IS_RERUN = pytest.StashKey[bool]()
+"""Set on a test while exploring runs it again. Nobody reads the reports of those runs."""
 
 
 class Pool(Generic[Group]):
@@ -102,7 +104,10 @@ class Pool(Generic[Group]):
 
     def report(self) -> str:
         group = self._current
-        return group.report() if group is not None and is_started(group) else ""
+        try:
+            return group.report() if group is not None and is_started(group) else ""
+        except (Exception, pytest.fail.Exception) as problem:  # the test's mocks are still active
+            return f"The nodes cannot be described: {problem!r}"
 
     def stop(self) -> None:
         for group in self._running.values():
@@ -242,7 +247,7 @@ class Servers:
         self, item: pytest.Item
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
-        if report.failed:
+        if report.failed and not item.stash.get(IS_RERUN, False):
             fixtures = getattr(item, "fixturenames", ())
             for pool in self._pools:
                 if (pool.fixture in fixtures or pool.is_service) and (text := pool.report()):

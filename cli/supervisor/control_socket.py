@@ -5,10 +5,10 @@ A connection carries one line of JSON each way. The format is private, and may c
 
 from __future__ import annotations
 
-import json
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import chdir, suppress
+from json import JSONDecodeError, dumps, loads  # by name, because a test may mock those in `json`
 from pathlib import Path
 from typing import Any
 
@@ -30,11 +30,11 @@ def listen(folder: Path) -> socket.socket:
 
 def serve_request(listener: socket.socket, perform: Callable[[str, dict[str, Any]], object]) -> None:
     """Accept one client, and reply with the result of `perform`, or with its CliError."""
-    with suppress(OSError, json.JSONDecodeError):  # the client may be killed or suspended at any point
+    with suppress(OSError, JSONDecodeError):  # the client may be killed or suspended at any point
         client, _ = listener.accept()
         with client, client.makefile("rb") as lines:
             client.settimeout(_CLIENT_TIMEOUT)
-            action, arguments = json.loads(lines.readline())
+            action, arguments = loads(lines.readline())
             try:
                 reply = {"result": perform(action, arguments)}
             except CliError as problem:
@@ -56,12 +56,12 @@ def call(folder: Path, action: str, arguments: Mapping[str, object], *, if_gone:
 
 def encode(message: object) -> bytes:
     """Encode a message as one line of JSON."""
-    return json.dumps(message).encode() + b"\n"
+    return dumps(message).encode() + b"\n"
 
 
 def decode_reply(line: bytes, if_gone: str) -> Any:
     """Return the result in a reply. Raises CliError with its error, or with `if_gone` if it is incomplete."""
-    reply = json.loads(line) if line.endswith(b"\n") else {"error": if_gone}
+    reply = loads(line) if line.endswith(b"\n") else {"error": if_gone}
     if "error" in reply:
         first, *details = reply["error"].split("\n")
         raise CliError(first, details)
