@@ -7,12 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from enum import StrEnum
 from io import FileIO
 from json import loads
 from os import SEEK_CUR, fstat, unlink
 from pathlib import Path
 from tempfile import mkstemp
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+
+class Delivery(StrEnum):
+    """The results of `node/server/faults/deliveries.py`."""
+
+    POP = "pop"
+    """The command has handed out a message, and the server keeps no copy."""
+    CLAIM = "claim"
+    """It has handed one out, and the server keeps it as pending, or in another key."""
+    ACKNOWLEDGMENT = "acknowledgment"
 
 
 class ReceivedCommand(NamedTuple):
@@ -35,8 +46,8 @@ class ReceivedCommand(NamedTuple):
     volatile: Sequence[str] = ()
     persistent: Sequence[str] = ()
     """The command's keys that exist before it runs, with and without a TTL. For a flush, its database's."""
-    pops_for_good: bool = False
-    """Whether it takes an element from a list, and the server keeps no copy."""
+    delivery: str = ""
+    """What its reply shows that it has done with a queued message, if anything. See `Delivery`."""
     is_during_delay: bool = False
     """Whether a fault was holding another client's command."""
     exposed_to: Sequence[str] = ()
@@ -53,6 +64,7 @@ class Rule:
     """A fault or recording that nodes apply to commands.
 
     Nodes append to its file: a line for each command if `kind` is "record", or else a byte for each match.
+    A further line may amend a client's latest command, once that has finished.
     """
 
     def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
@@ -68,9 +80,24 @@ class Rule:
         """The commands since the last call."""
         *lines, unfinished = self._file.read().split(b"\n")
         self._file.seek(-len(unfinished), SEEK_CUR)
-        return loads(b"[%b]" % b",".join(lines), object_hook=lambda fields: ReceivedCommand(**fields))  # type: ignore[no-any-return]
+        commands: list[ReceivedCommand] = []
+        latest: dict[str, int] = {}
+        for fields in loads(b"[%b]" % b",".join(lines)):
+            if (client := fields.pop("amends", None)) is None:
+                command = _received(fields)
+                if not command.is_in_script:
+                    latest[command.client] = len(commands)
+                commands.append(command)
+            elif client in latest:
+                commands[latest[client]] = commands[latest[client]]._replace(**fields)
+        return commands
 
     def close(self) -> None:
         self._file.close()
         with suppress(FileNotFoundError):
             unlink(self.path)
+
+
+def _received(fields: dict[str, Any]) -> ReceivedCommand:
+    queued = [ReceivedCommand(**each) for each in fields.pop("queued", ())]
+    return ReceivedCommand(**fields, queued=queued)

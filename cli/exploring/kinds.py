@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from shoal.cli.embedded.faults import RESUBSCRIBE_MS
+from shoal.cli.embedded.rules import Delivery
 from shoal.cli.errors import CliError
 from shoal.cli.exploring.commands import SCRIPTS, action_of, all_keys, patterns_of, show_words
 from shoal.cli.exploring.evidence import Trial, lost_ttls, repeated_earlier_write, was_retried
@@ -80,10 +81,11 @@ def _lost_ttl(keys: list[str]) -> Judgment:
 def _judge_lost_reply(trial: Trial) -> Judgment:
     """Look for a retry that has applied a write twice, or a popped element that nobody got."""
     command = trial.hit.command
-    if _failed_after_retry(trial):
+    has_lost_element = command.delivery == Delivery.POP and trial.cause not in (None, Cause.CRASH)
+    if _failed_after_retry(trial) and not (has_lost_element and trial.cause is Cause.HANG):
         return Judgment(Verdict.WRONG, remedy_for_retry(command))
-    if trial.cause not in (None, Cause.CRASH) and command.pops_for_good:
-        evidence = "the element has left the list, and no client has received it"
+    if has_lost_element:
+        evidence = "the element has left the server, and no client has received it"
         return Judgment(Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, evidence)
     return _judge_broken_connection(trial)
 

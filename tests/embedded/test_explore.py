@@ -91,7 +91,7 @@ def test_each_style_of_test_gets_its_verdict(tmp_path: Path) -> None:
         "INCRBY trio 1\nThen: +assert 2 == 1",
         "of_a_cluster@2",
         "read its own change.*\n.*despite_watch@1",
-        "Then: +Hang: ",
+        "lost element after .*test_loses_its_job_and_hangs",
     ):
         assert re.search(expected, output), output
 

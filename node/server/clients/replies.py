@@ -50,6 +50,8 @@ class Replies:
                 self._on_replica_reply(session, entry, reply)
                 self._context.effects.append(CloseSession(session))
             return 0
+        if (interceptor := self._context.gates.interceptor) is not None:
+            interceptor.answered(session, reply)
         mode, size = session.reply_mode, 0
         if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
             before = session.out_bytes

@@ -12,6 +12,8 @@ from typing import Any, cast
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import NO_REPLY, Reply
+from shoal.node.server.faults.deliveries import delivery_of
 from shoal.node.server.faults.kinds import KINDS, hold_for_earlier_replies, hold_if_delayed
 from shoal.node.server.faults.recording import describe, describe_context
 from shoal.node.server.faults.state import Client, Command, Fault, FaultState, client_name
@@ -49,6 +51,9 @@ class Faults:
         self._faults = faults
         self._record = record
         state = self._state
+        if record is None:  # the interceptor may not see their replies
+            for client in state.clients.values():
+                client.unanswered = None
         if state.outage is not None and state.outage.fault not in faults:
             state.outage = None
         sessions = self._server.sessions
@@ -107,7 +112,11 @@ class Faults:
         client.last = argv
         client.delay = None
         fault = lasting or next(filter(self._fires, matching), None)
+        client.unanswered = None
         if self._record is not None:
+            if command.writes and not session.is_on_plain_port:
+                client.unanswered = command
+            client.called.clear()
             context = describe_context(state, command)
             self._note(
                 session, entry, argv, **context, exposed_to=exposed_to, fault=fault.path if fault else ""
@@ -147,10 +156,23 @@ class Faults:
     def called_by_script(
         self, caller: Session, session: Session, entry: CommandEntry, argv: Arguments
     ) -> None:
-        if self._record is not None and self._state.client_of(caller) is not None:
+        if self._record is not None and (client := self._state.client_of(caller)) is not None:
+            client.called.append(entry.spec.name)
             self._record(
                 {**describe(session, entry, argv), "client": client_name(caller), "is_in_script": True}
             )
+
+    def answered(self, session: Session, reply: Reply) -> None:
+        """Amend the record of the client's command if that has taken or acknowledged a message."""
+        client = self._state.clients.get(session.id)
+        if client is None or client.unanswered is None or reply is NO_REPLY:
+            return
+        command = client.unanswered
+        client.unanswered = None
+        returns_pops = self._server.config.at_least_once_pops
+        delivery = delivery_of(command, client.called, reply, returns_pops=returns_pops)
+        if delivery and self._record is not None:
+            self._record({"amends": client_name(session), "delivery": delivery})
 
     def _note(self, session: Session, entry: CommandEntry, argv: Arguments, **fields: object) -> None:
         if self._record is not None and argv[0].upper() not in _SET_UP:

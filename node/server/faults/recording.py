@@ -9,11 +9,11 @@ from typing import Any
 from shoal.cluster.slots import key_slot
 from shoal.node.commands.generic.sort import pattern_slot
 from shoal.node.resp.parser import Arguments
+from shoal.node.server.faults.deliveries import presumed_delivery
 from shoal.node.server.faults.state import Command, FaultState
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.transaction import keys_of
-from shoal.node.server.writes.pop_log import POPS
 
 _MAX_FLUSHED_KEYS = 1000
 
@@ -46,9 +46,7 @@ def describe_context(state: FaultState, command: Command) -> dict[str, Any]:
         "queued": [describe(command.session, *each) for each in command.queued],
         "volatile": _texts(key for key in keys if database.expiry(key) is not None),
         "persistent": _texts(key for key in keys if database.expiry(key) is None),
-        "pops_for_good": bool(keys)
-        and command.runs_any(*POPS)
-        and not state.server.config.at_least_once_pops,
+        "delivery": presumed_delivery(command) if command.session.is_on_plain_port else "",
         "is_during_delay": any(client.delay for client in state.clients.values()),
     }
 

@@ -49,6 +49,10 @@ class Client:
     """The fault that holds that command, and until when."""
     demoted_by: Fault | None = None
     """The fault that makes this connection lead to a replica."""
+    unanswered: Command | None = None
+    """The recorded command whose reply has yet to show what it has taken."""
+    called: list[str] = field(default_factory=list)
+    """The names of the commands that it has run as a script."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from shoal.node.commands.spec import Flag
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.parser import Arguments
+from shoal.node.resp.replies import Reply
 from shoal.node.server.config.config import Config
 from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.client_state import ReplyMode
@@ -73,6 +74,8 @@ class Interceptor(Protocol):
     def called_by_script(
         self, caller: Session, session: Session, entry: CommandEntry, argv: Arguments
     ) -> None: ...
+
+    def answered(self, session: Session, reply: Reply) -> None: ...
 
 
 class Gates:

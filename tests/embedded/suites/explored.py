@@ -253,7 +253,7 @@ class TestImpatient:
             patch.setattr(runs, "HANG_TIMEOUT_SECONDS", 2)
             yield
 
-    def test_wrong_as_it_hangs(self, shoal_server, shoal_redis):
+    def test_loses_its_job_and_hangs(self, shoal_server, shoal_redis):
         shoal_redis.zadd("jobs", {"first": 1})
         with shoal_server.client(socket_timeout=None) as worker:
             worker.bzpopmin("jobs")
