@@ -1,4 +1,4 @@
-"""Compares a run that had a fault with a clean one: was there a retry, and has a key lost its TTL?"""
+"""Compares a run that had a fault with a clean one: for retries, lost TTLs and pending messages."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from shoal.cli.embedded.rules import ReceivedCommand
+from shoal.cli.embedded.rules import Delivery, ReceivedCommand
 from shoal.cli.exploring.commands import all_keys, pattern_of
 from shoal.cli.exploring.runs import Cause, Injection, Run, Step
 
@@ -86,6 +86,21 @@ def _is_same(one: ReceivedCommand, other: ReceivedCommand) -> bool:
 
 def _count(steps: Iterable[Step]) -> Counter[object]:
     return Counter(step.signature for step in steps if step.command.exposed_to)
+
+
+def has_pending_message(trial: Trial) -> bool:
+    """Whether the run has claimed a message and not acknowledged it, so that the server still has it.
+
+    The data at the end cannot tell, because a test may clean up. One claim can take several messages, and
+    then the clean run has more acknowledgments than claims.
+    """
+    if trial.hit.command.delivery == Delivery.CLAIM:
+        return True
+    with_fault = Counter(step.command.delivery for step in trial.run.steps)
+    clean = Counter(step.command.delivery for step in trial.clean.steps)
+    pending = with_fault[Delivery.CLAIM] - with_fault[Delivery.ACKNOWLEDGMENT]
+    usually_pending = clean[Delivery.CLAIM] - clean[Delivery.ACKNOWLEDGMENT]
+    return with_fault[Delivery.CLAIM] > 0 and pending > min(usually_pending, 0)
 
 
 def lost_ttls(trial: Trial, run: Run) -> list[str]:

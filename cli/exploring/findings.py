@@ -20,6 +20,7 @@ class Verdict(StrEnum):
     KNOWN = "known finding"
     UNSTABLE = "differs between runs"
     INCOMPLETE = "not fully explored"
+    WAITING = "still waiting"
     HANDLED = "error handled"
     PROPAGATED = "error propagated"
     NOT_RETRIED = "failed without a retry"

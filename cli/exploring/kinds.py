@@ -14,7 +14,13 @@ from shoal.cli.embedded.faults import RESUBSCRIBE_MS
 from shoal.cli.embedded.rules import Delivery
 from shoal.cli.errors import CliError
 from shoal.cli.exploring.commands import SCRIPTS, action_of, all_keys, patterns_of, show_words
-from shoal.cli.exploring.evidence import Trial, lost_ttls, repeated_earlier_write, was_retried
+from shoal.cli.exploring.evidence import (
+    Trial,
+    has_pending_message,
+    lost_ttls,
+    repeated_earlier_write,
+    was_retried,
+)
 from shoal.cli.exploring.findings import Verdict
 from shoal.cli.exploring.remedies import KEEP_UNTIL_DONE, remedy_for_retry
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
@@ -25,6 +31,7 @@ _SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
 _FIX_HANDLER = "The code that handles this error has a bug of its own."
+_CHECK_REDELIVERY = "Nothing is lost if the application reclaims it later. To check that, shorten its delay."
 
 
 class Judgment(NamedTuple):
@@ -68,7 +75,22 @@ def _without_finding(trial: Trial) -> Judgment:
         return Judgment(Verdict.SURVIVED)
     if trial.cause in (Cause.CLIENT_ERROR, Cause.RAISED_IN_HANDLER):
         return Judgment(Verdict.PROPAGATED)
-    return Judgment(Verdict.NOT_RETRIED if trial.cause is Cause.EXIT_STATUS else Verdict.HANDLED)
+    if trial.cause is Cause.EXIT_STATUS:
+        return Judgment(Verdict.NOT_RETRIED)
+    return _judge_failure(trial, Verdict.HANDLED)
+
+
+def _judge_failure(trial: Trial, verdict: Verdict, remedy: str = "") -> Judgment:
+    """Give a failed run this verdict, unless it was only waiting, and so has had no result.
+
+    A queue reclaims a pending message on a timer, which usually takes longer than any test waits.
+    """
+    failure = trial.run.failure
+    assert failure is not None
+    if failure.was_waiting and has_pending_message(trial):
+        evidence = f"{failure.summary}, and the server has a message that was claimed but not acknowledged"
+        return Judgment(Verdict.WAITING, _CHECK_REDELIVERY, evidence)
+    return Judgment(Verdict.NO_RECOVERY if failure.cause is Cause.HANG else verdict, remedy)
 
 
 def _lost_ttl(keys: list[str]) -> Judgment:
@@ -83,7 +105,7 @@ def _judge_lost_reply(trial: Trial) -> Judgment:
     command = trial.hit.command
     has_lost_element = command.delivery == Delivery.POP and trial.cause not in (None, Cause.CRASH)
     if _failed_after_retry(trial) and not (has_lost_element and trial.cause is Cause.HANG):
-        return Judgment(Verdict.WRONG, remedy_for_retry(command))
+        return _judge_failure(trial, Verdict.WRONG, remedy_for_retry(command))
     if has_lost_element:
         evidence = "the element has left the server, and no client has received it"
         return Judgment(Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, evidence)
@@ -108,7 +130,7 @@ def _judge_close(trial: Trial) -> Judgment:
             return Judgment(Verdict.INCONCLUSIVE)
     elif _failed_after_retry(trial) and repeated_earlier_write(trial):
         remedy = "The retry repeated commands that had run. Send them in one transaction or script."
-        return Judgment(Verdict.WRONG, remedy)
+        return _judge_failure(trial, Verdict.WRONG, remedy)
     elif _failed_after_retry(trial) and trial.cause is not Cause.CRASH:
         return Judgment(Verdict.INCONCLUSIVE)  # each write ran once, so only the timing has changed
     return _judge_broken_connection(trial)
@@ -125,7 +147,9 @@ def _judge_broken_connection(trial: Trial) -> Judgment:
     if keys := lost_ttls(trial, trial.run):
         return _lost_ttl(keys)
     if trial.cause is Cause.HANG:
-        return Judgment(Verdict.NO_RECOVERY, "Nothing was sent again. Retry, or pass the error on.")
+        return _judge_failure(
+            trial, Verdict.NO_RECOVERY, "Nothing was sent again. Retry, or pass the error on."
+        )
     return _without_finding(trial)
 
 
@@ -185,7 +209,7 @@ def _judge_expiry(trial: Trial) -> Judgment:
     if trial.cause is Cause.CRASH and (control.failure is None or control.failure.cause is not Cause.CRASH):
         return Judgment(Verdict.CRASH, remedy)
     if failure is not None and control.failure is None and control.hit is not None:
-        return Judgment(Verdict.WRONG, remedy)
+        return _judge_failure(trial, Verdict.WRONG, remedy)
     return Judgment(Verdict.INCONCLUSIVE)
 
 

@@ -101,6 +101,12 @@ class Failure(NamedTuple):
     summary: str
     location: str = ""
     """For a crash, the line that has raised."""
+    is_timeout: bool = False
+    """Whether the test has itself given up waiting, as with `asyncio.wait_for`."""
+
+    @property
+    def was_waiting(self) -> bool:
+        return self.is_timeout or self.cause is Cause.HANG
 
 
 @dataclass

@@ -64,6 +64,9 @@ class Summary:
                 if reports := [each.report for each in result.outcomes if each.verdict == verdict]:
                     yield f"{result.test}: {verdict}"
                     yield indent("\n".join(reports), "  ")
+        for outcome in distinct(each for each in self._faults if each.verdict == Verdict.WAITING):
+            yield outcome.headline
+            yield indent(outcome.report, "  ")
         listed = [Verdict.HANDLED, Verdict.NOT_RETRIED]
         if is_verbose:
             listed += [Verdict.PROPAGATED, Verdict.INCONCLUSIVE]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dis
+import queue
 from types import TracebackType
 
 import pytest
@@ -35,7 +36,12 @@ def classify(error: BaseException, frames: Frames) -> Failure:
         return Failure(Cause.CRASH, summary, location)
     if _stems_from_client(error, follows_context=True):
         return Failure(Cause.RAISED_IN_HANDLER, summary)
-    return Failure(Cause.CHECK, summary)
+    return Failure(Cause.CHECK, summary, is_timeout=_is_timeout(error))
+
+
+def _is_timeout(error: BaseException) -> bool:
+    """Whether the exception ends a bounded wait. Libraries have their own, such as QueueJoinTimeout."""
+    return isinstance(error, queue.Empty) or any("Timeout" in base.__name__ for base in type(error).__mro__)
 
 
 def _stems_from_client(error: BaseException, *, follows_context: bool) -> bool:
